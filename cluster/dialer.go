@@ -234,7 +234,7 @@ func (d *dialer) startRound(ctx context.Context) {
 			continue
 		}
 		if last := state.last; last != nil && last.known && last.pauses == pauses && !d.roster.isSettled() {
-			continue // It has acknowledged this node, which waits for other targets.
+			continue // The target has acknowledged this node, which waits for other targets.
 		}
 		if pausedSince {
 			state.connected.Store(false)

@@ -246,14 +246,20 @@ func yields(m Membership) bool {
 	return ok && !s.Serving()
 }
 
+// pollTimeout bounds a read or a revocation of the lease. Both are safe to repeat.
+const pollTimeout = 2 * time.Second
+
+// migratingPollTimeout is longer, because another process may be applying the schema.
+const migratingPollTimeout = 15 * time.Second
+
 // execute starts an action of the machine.
 func (l *loop) execute(a core.Action) {
 	e := l.e
 	switch a := a.(type) {
 	case core.Poll:
-		timeout := 2 * time.Second
+		timeout := pollTimeout
 		if !l.migrated {
-			timeout = 15 * time.Second // another process may be applying the schema
+			timeout = migratingPollTimeout
 		}
 		l.startStatement(timeout, func(ctx context.Context) core.Event { return l.poll(connbudget.Housekeeping(ctx)) })
 	case core.Acquire:
@@ -284,7 +290,7 @@ func (l *loop) execute(a core.Action) {
 			return core.ReleaseResult{Err: errorText(e.store.Release(ctx, a.Term, a.Holder, a.Mark))}
 		})
 	case core.Revoke:
-		l.startStatement(2*time.Second, func(ctx context.Context) core.Event {
+		l.startStatement(pollTimeout, func(ctx context.Context) core.Event {
 			done, err := e.store.Revoke(ctx, a.Row)
 			return core.RevokeResult{Done: done, Err: errorText(err)}
 		})

@@ -84,6 +84,10 @@ func (l *loop) count(ev core.Event) {
 	}
 }
 
+// takeoverTTLs is for how many TTLs the lack of a leader is only a warning. An ordinary takeover
+// may first wait for the old lease to expire.
+const takeoverTTLs = 3
+
 // Check returns nil if this node knows the leader and the election is not degraded. Except for
 // ErrClosed, its errors have the methods Remedy() string and Warning() bool. An election in
 // progress is a warning, as are a pool that is too small, a transaction pooler, a failing session
@@ -114,7 +118,7 @@ func (e *Elector) Check(context.Context) error {
 	case s.LeaderID == "":
 		err = fmt.Errorf("election %q: nobody leads: %s", e.cfg.Name, s.Reason)
 		remedy = "check that a member is eligible: a candidate, not draining and not paused"
-		warning = time.Since(s.Since) < 3*e.cfg.TTL
+		warning = time.Since(s.Since) < takeoverTTLs*e.cfg.TTL
 	case unprepared != nil:
 		err = fmt.Errorf("election %q: cannot prepare to lead: %w", e.cfg.Name, unprepared)
 		remedy = "correct what the function of BeforeLead reports; requests to the leader wait for it"

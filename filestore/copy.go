@@ -166,7 +166,7 @@ func (c *copyJob) run(ctx context.Context) (CopyProgress, error) {
 // work handles all objects. Its error is one that belongs to no single object.
 func (c *copyJob) work(ctx context.Context) error {
 	var extras []string
-	var extrasErr error // It prevents deletions, but not the copy.
+	var extrasErr error // This error prevents deletions, but not the copy.
 	listsBoth := !c.verify && c.opts.Keys == nil
 	if listsBoth {
 		extras, extrasErr = c.findExtras(ctx)
@@ -339,10 +339,14 @@ func (c *copyJob) handleObject(ctx context.Context, o Object) {
 	}
 }
 
+// missingAttempts is how often Copy tries an object that is listed but missing. The object may have
+// been deleted and put again.
+const missingAttempts = 3
+
 // copyUnlessDeleted calls copyObject. It skips a missing object only if the source no longer lists
 // it.
 func (c *copyJob) copyUnlessDeleted(ctx context.Context, o Object, counter *byteCounter) (bool, error) {
-	for range 3 { // It may have been deleted and put again.
+	for range missingAttempts {
 		copied, err := c.copyObject(ctx, o, counter)
 		if !errors.Is(err, fs.ErrNotExist) || c.opts.Keys != nil {
 			return copied, err
@@ -364,7 +368,7 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 	if err != nil {
 		return false, err
 	}
-	if o.RecordedSHA256 != nil { // Its damage is reported even if nothing would be written.
+	if o.RecordedSHA256 != nil { // A damaged object is reported even if nothing would be written.
 		if _, err := c.verifyObject(ctx, o.Key, io.Discard); err != nil {
 			return false, err
 		}

@@ -56,6 +56,9 @@ func needsJournal(source, target Object) bool {
 	return (source.SHA256 == nil || target.SHA256 == nil) && source.Version != "" && target.Version != ""
 }
 
+// journalEntrySize is the length of a result of journalKey and one of pairOf.
+const journalEntrySize = 8 + 16
+
 // read loads the entries. It runs before any other use of them.
 func (j *journal) read(ctx context.Context) {
 	j.entries, j.saveAt = map[[8]byte]journalEntry{}, time.Now().Add(journalInterval)
@@ -65,7 +68,7 @@ func (j *journal) read(ctx context.Context) {
 	}
 	defer r.Close()
 	b, _ := io.ReadAll(r) // The entries before a failure are valid.
-	for b, ok := bytes.CutPrefix(b, []byte(journalHeader)); ok && len(b) >= 24; b = b[24:] {
+	for b, ok := bytes.CutPrefix(b, []byte(journalHeader)); ok && len(b) >= journalEntrySize; b = b[journalEntrySize:] {
 		j.entries[[8]byte(b)] = journalEntry{pair: [16]byte(b[8:])}
 	}
 }
@@ -110,6 +113,10 @@ func (j *journal) note(ctx context.Context, source, target Object, equal bool) {
 	}
 }
 
+// journalRestFactor spaces the saves of a large journal, so that they take at most about 5 % of the
+// time.
+const journalRestFactor = 20
+
 // save writes the journal if it has changed. With prune, it drops the entries that this Copy has
 // not used. A failure only costs the next Copy time, so it does not fail this one.
 func (j *journal) save(ctx context.Context, prune bool) {
@@ -133,5 +140,5 @@ func (j *journal) save(ctx context.Context, prune bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.changed = j.changed || err != nil
-	j.saveAt = time.Now().Add(max(journalInterval, 20*time.Since(began)))
+	j.saveAt = time.Now().Add(max(journalInterval, journalRestFactor*time.Since(began)))
 }

@@ -142,7 +142,7 @@ func (r *reader) replace(next io.ReadCloser) bool {
 	}
 	r.mu.Unlock()
 	if !closed {
-		_ = old.Close() // It has failed already.
+		_ = old.Close() // The old stream has failed already.
 	}
 	return !closed
 }

@@ -183,7 +183,7 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 			c.noteClaims(n, min(free, claimBatch))
 		}
 		r := c.rotations[queue]
-		if r.floors.used { // it may have passed over a job
+		if r.floors.used { // a claim that began at a floor may have passed over a job
 			wait, r.floors.used = min(wait, time.Until(r.floors.rescanAt)), false
 		}
 		if r.more || n == claimBatch && free > n || n == free && c.usedDedicated {

@@ -106,10 +106,13 @@ func (c *completer) mayWait() bool {
 	return c.runCtx.Err() == nil && c.drain.grace.Load() == nil && (at == nil || time.Until(*at) > store.LockWait)
 }
 
+// keyWaitPause separates two waits for a unique key, each of which delays all postponed results.
+const keyWaitPause = 700 * time.Millisecond
+
 // retryPostponed retries the postponed results with backoff until none is left. On MySQL it also
 // records them singly, because one locked job can fail a whole batch.
 func (c *completer) retryPostponed() {
-	keys := store.KeyWaiter{Pause: 700 * time.Millisecond}
+	keys := store.KeyWaiter{Pause: keyWaitPause}
 	for n, left := 0, c.takePostponed(nil); len(left) > 0; n, left = n+1, c.takePostponed(left) {
 		time.Sleep(backoff.Delay(n, 5*time.Millisecond, 100*time.Millisecond))
 		last := c.graceExpired()

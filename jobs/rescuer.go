@@ -118,7 +118,7 @@ func (r *rescuer) evict(ctx context.Context, nodes []store.Node) error {
 			return err
 		}
 		if evicted {
-			r.sweeper.hurry() // it may have died between a result and the release of the next job
+			r.sweeper.hurry() // the node may have died between a result and the release of the next job
 			r.log.Warn("jobs: evicted a dead node", "node", n.Name, "incarnation", n.ID,
 				"silent", time.Duration(n.AgeUS)*time.Microsecond)
 		}

@@ -305,10 +305,13 @@ func (c *Conn) Close(opts *CloseOptions) {
 
 func (c *Conn) send(f frame.Server) { c.sock.Send(sock.Text(frame.Marshal(f))) }
 
+// reconnectSpreadMillis keeps the clients that a node sends away from reconnecting all at once.
+const reconnectSpreadMillis = 500
+
 // sendAway closes the connection and asks its client to reconnect to another node.
 func (c *Conn) sendAway(code int, reason string) {
 	if c.kind != inProcess {
-		c.send(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500)})
+		c.send(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(reconnectSpreadMillis)})
 	}
 	c.sock.Close(code, reason)
 }
@@ -357,7 +360,7 @@ func (c *Conn) register() (refusal, bool) {
 			return
 		}
 		if old, added = h.delivery.conns.addLocked(c); added && c.kind != inProcess {
-			c.sock.Send(hello) // under the lock, so that it is the first frame
+			c.sock.Send(hello) // the lock ensures that hello is the first frame
 		}
 	})
 	switch {

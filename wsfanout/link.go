@@ -150,6 +150,9 @@ func (l *link) endFrame() {
 	}
 }
 
+// maxPreallocation limits the memory that a peer can reserve just by announcing a size.
+const maxPreallocation = 256 << 20
+
 // assemble takes a piece and returns the payload when it is complete. A payload that has lost a
 // piece is dropped; the hubs resynchronize after any loss.
 func (l *link) assemble(piece []byte) ([]byte, error) {
@@ -161,7 +164,7 @@ func (l *link) assemble(piece []byte) ([]byte, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if at == 0 {
-		l.pieces = make([]byte, 0, min(size, 256<<20))
+		l.pieces = make([]byte, 0, min(size, maxPreallocation))
 	}
 	if at != uint64(len(l.pieces)) {
 		l.pieces = nil
@@ -333,6 +336,9 @@ func (p *peer) sendBulk(ctx context.Context) {
 	}
 }
 
+// peerStartMargin is how long a peer may have had connections before this hub first saw it.
+const peerStartMargin = 10 * time.Second
+
 // queueRevocations queues the revocations that the peer has not been sent. The caller holds p.mu
 // and at least one shard of the protocol lock.
 func (p *peer) queueRevocations() {
@@ -351,7 +357,7 @@ func (p *peer) queueRevocations() {
 		}
 		for _, v := range list[i:] {
 			// A peer that started well after a revocation has no connection that is older than it.
-			if v.at+10*time.Second > p.firstSeen {
+			if v.at+peerStartMargin > p.firstSeen {
 				w := *v
 				w.After = v.at - from
 				out = append(out, w)

@@ -87,7 +87,7 @@ const journalKey = ""
 func (r *reauthorizer) awaitJournalLocked() {
 	if b := r.peers.bus; b != nil {
 		r.beginLocked()
-		r.delivery.Later(r.holdLocked) // also the connections that have come during the wait
+		r.delivery.Later(r.holdLocked) // this also holds the connections that came during the wait
 		r.awaited[journalKey] = b.Recheck()
 	}
 }

@@ -158,6 +158,12 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 	h.admission.handlers.Go(func() { ch.serve(ctx) })
 }
 
+// countBits limits the parameter count to the integers that JavaScript represents exactly.
+const countBits = 53
+
+// maxClientIDBytes is the protocol's limit for the parameter client, which the hub keeps in memory.
+const maxClientIDBytes = 64
+
 // admit checks limits and credentials, or responds with a refusal, logs it and returns false.
 func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Values) bool {
 	h := ch.hub
@@ -183,8 +189,8 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 		}
 	}
 	var err error
-	ch.number, err = strconv.ParseUint(q.Get("count"), 10, 53)
-	if ch.client = strings.Clone(q.Get("client")); ch.client != "" && (err != nil || len(ch.client) > 64) {
+	ch.number, err = strconv.ParseUint(q.Get("count"), 10, countBits)
+	if ch.client = strings.Clone(q.Get("client")); ch.client != "" && (err != nil || len(ch.client) > maxClientIDBytes) {
 		ch.logRefusal(refusedClientID)
 		http.Error(w, refusedClientID.cause, http.StatusBadRequest)
 		return false

@@ -177,7 +177,7 @@ func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Val
 		return value, fmt.Errorf("%s is specific to each node: change that node's file or environment", s.name)
 	case !json.Valid(raw):
 		return value, fmt.Errorf("%s is not valid JSON: give %s", s.name, describeType(s.typ))
-	case string(raw) == "null": // in the file, it would mean the default
+	case string(raw) == "null": // in the file, null would mean the default
 		return value, fmt.Errorf("%s is null: give %s", s.name, describeType(s.typ))
 	}
 	// Normalizing keeps conflicting keys from being lost in the tree. It cannot decode placeholders.

@@ -91,7 +91,7 @@ var (
 // and the search continues with f.Before set to next.
 func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job, next int64, err error) {
 	browse := func(f jobFilter) (found []job, err error) {
-		filter, _ := json.Marshal(f) // its types always encode
+		filter, _ := json.Marshal(f) // a filter always encodes
 		infos, err := source.Browse(ctx, filter)
 		if err != nil {
 			return nil, err

@@ -143,6 +143,10 @@ func (e *entry) spend(c call, now time.Duration, from source) token {
 	return token{call: c, source: from, entry: e, ownEnd: e.ownEnd, sharedEnd: e.sharedEnd}
 }
 
+// maxBatchGrowth is the largest factor between two batches, so that a short burst does not take the
+// tokens for a whole second at its rate.
+const maxBatchGrowth = 4
+
 // nextBatch returns about as many tokens as the node uses in a second, so that a node with little
 // traffic does not hold tokens that others need. The first batch is what the rule allows in 20 ms.
 func (e *entry) nextBatch(r rule, now time.Duration) int64 {
@@ -151,7 +155,7 @@ func (e *entry) nextBatch(r rule, now time.Duration) int64 {
 	}
 	want := float64(r.max) * float64(20*time.Millisecond) / float64(r.interval)
 	if e.batch > 0 {
-		want = min(float64(e.spent)/max(now-e.requested, 1).Seconds(), float64(4*e.batch))
+		want = min(float64(e.spent)/max(now-e.requested, 1).Seconds(), float64(maxBatchGrowth*e.batch))
 	}
 	return min(int64(min(max(want+0.5, 1), maxGrant)), r.max/batchesInMax)
 }
@@ -260,6 +264,9 @@ func (m *memory) own(r rule) (u usage, tokens int64) {
 	return u, tokens
 }
 
+// evictionSample is how many keys an eviction compares. It is small because the lock is held.
+const evictionSample = 8
+
 // evictLocked forgets the least valuable of a few random keys. A flood of new keys thus does not
 // displace those that are refused or close to it.
 func (m *memory) evictLocked(now time.Duration) {
@@ -275,7 +282,8 @@ func (m *memory) evictLocked(now time.Duration) {
 		if value < least {
 			victim, least = r, value
 		}
-		if seen++; seen == 8 || least == 0 {
+		seen++
+		if seen == evictionSample || least == 0 {
 			break
 		}
 	}

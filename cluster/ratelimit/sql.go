@@ -22,11 +22,15 @@ type grant struct {
 
 // MySQL can return only one number from an upsert, so the column result packs a grant as
 // left in milliseconds × 8192 + pending × 4096 + n. n is 0 for a refusal, and otherwise 1 more than
-// the tokens that exceed the call's cost.
-const maxGrant = 4095
+// the tokens that exceed the call's cost. takeSQL has the same numbers.
+const (
+	maxGrant   = pendingBit - 1
+	pendingBit = 4096
+	leftUnit   = 2 * pendingBit
+)
 
 func unpack(result, cost int64) grant {
-	g := grant{pending: result&4096 != 0, left: time.Duration(result/8192) * time.Millisecond}
+	g := grant{pending: result&pendingBit != 0, left: time.Duration(result/leftUnit) * time.Millisecond}
 	if n := result & maxGrant; n > 0 {
 		g.tokens = n - 1 + cost
 	}
@@ -118,7 +122,7 @@ func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, c call,
 	result, err := s.upsert(ctx, q, s.take, map[string]any{
 		"name": c.name[:], "max": c.max, "interval": c.interval.Microseconds(),
 		"batch": batch, "cost": c.cost, "pending": oneIf(c.pending) * c.cost,
-		"opened": (c.interval+time.Millisecond-1).Milliseconds()*8192 + batch - c.cost + 1,
+		"opened": (c.interval+time.Millisecond-1).Milliseconds()*leftUnit + batch - c.cost + 1,
 	})
 	return unpack(result, c.cost), err
 }

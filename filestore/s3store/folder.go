@@ -37,7 +37,7 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || folder == i.Key && i.Size > 0 {
 					continue
 				}
-				if slices.Contains(objects, i.Key[:end]) { // This server lists both.
+				if slices.Contains(objects, i.Key[:end]) { // This server lists the object and the keys below it.
 					continue
 				}
 				if strings.HasPrefix(folder, d.storedName(filestore.Reserved)) {

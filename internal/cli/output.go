@@ -302,7 +302,7 @@ func (p *Program) Schedules(ctx context.Context, args []string, out io.Writer) i
 		if !first || !n.Stats("jobs", &stats) {
 			return nil
 		}
-		first = false // they are the cluster's: everybody says the same
+		first = false // all nodes report the same schedules
 		for _, s := range stats.Schedules {
 			next := At(s.Next)
 			switch {

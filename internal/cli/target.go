@@ -246,7 +246,7 @@ func (p *Program) Bundle(ctx context.Context, args []string, out io.Writer) int 
 	if err != nil {
 		return p.Failed(fmt.Errorf("-o %q cannot be written: %w", name, err))
 	}
-	defer os.Remove(f.Name()) // it is gone when all went well
+	defer os.Remove(f.Name()) // the temporary file remains only after a failure
 	_, err = f.Write(text)
 	if closed := f.Close(); err == nil {
 		err = closed

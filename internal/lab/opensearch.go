@@ -18,7 +18,7 @@ func OpenSearch(t testing.TB) string {
 	t.Helper()
 	java, installation, err := engine.FindOpenSearch()
 	Need(t, "OpenSearch", err)
-	s := &server{name: "OpenSearch", dir: Dir(t), as: postgresUser()} // It refuses to run as root.
+	s := &server{name: "OpenSearch", dir: Dir(t), as: postgresUser()} // OpenSearch refuses root.
 	s.argv = func(port int) []string { return engine.OpenSearchCommand(java, installation, s.dir, port) }
 	s.probe = func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.addr()+"/_cluster/health", nil)

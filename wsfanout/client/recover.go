@@ -87,7 +87,8 @@ func (c *Client) sleep(ctx context.Context, d time.Duration) {
 // likely to meet too, such as a failure of OnConnect.
 func isFault(err error) bool {
 	switch websocket.CloseStatus(err) {
-	case 1003, 1007, 1008, 1009, 1011, 1013:
+	case websocket.StatusUnsupportedData, websocket.StatusInvalidFramePayloadData, websocket.StatusPolicyViolation,
+		websocket.StatusMessageTooBig, websocket.StatusInternalError, websocket.StatusTryAgainLater:
 		return true
 	}
 	return false

@@ -150,7 +150,7 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 		out.state = absent
 	}
 	if out.state == presumed || out.state == junior {
-		// It cannot confirm that it is passive, so it gets the time to notice and to yield.
+		// The peer cannot confirm that it is passive, so it gets the time to notice and to yield.
 		out.also |= awaited.when(p.Down() && c.now.Sub(p.Since) < time.Second+yieldDelay)
 	}
 	return out
@@ -181,7 +181,7 @@ func (c *classifier) neverMet(p membership.Member, row *outsider) state {
 		c.now.Sub(latest(row.first, c.outageEnd)) >= max(rowValidity(true), 2*c.cfg.Fail):
 		return ended // A process without a port has no authority unless it reads the table of links.
 	case result == Refused && hostOf(row.Addr) == hostOf(own):
-		return restarted // It can also be a process in another network namespace.
+		return restarted // The row can also belong to a process in another network namespace.
 	}
 	return preceding
 }

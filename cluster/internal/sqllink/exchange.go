@@ -318,7 +318,7 @@ func (x *exchanger) poll(ctx context.Context) error {
 	}
 	e.mu.Unlock()
 	notify, probe := x.notify, e.probe.Swap(nil)
-	if probe != nil { // It is not repeated, so a server that refuses it fails only one poll.
+	if probe != nil { // A probe is not repeated, so a server that refuses it fails only one poll.
 		notify = append(slices.Clip(notify), probe.notification)
 	}
 	began := time.Now()
@@ -333,7 +333,7 @@ func (x *exchanger) poll(ctx context.Context) error {
 	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(a.seq, b.seq) })
 	now := time.Now()
 	x.pace, x.pollTime = min(now.Sub(began), x.pollTime, statementTimeout), now.Sub(began)
-	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
+	interrupted := now.Sub(x.polled) > time.Second // the database stalled, or this process paused
 	x.polled, x.pollDue = began, false
 	if len(rows) == 0 {
 		x.rested = now.Add(min(2*now.Sub(began), maxRest))

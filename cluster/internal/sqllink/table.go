@@ -93,10 +93,10 @@ func (t *table) generation() uint64 { return connbudget.Generation(t.db) }
 // statement is SQL under construction.
 type statement struct {
 	dialect  dialect.Dialect
-	literals bool // it has no parameters
+	literals bool // the statement has no parameters
 	text     []byte
 	args     []any
-	query    bool // it returns rows of the table
+	query    bool // the statement returns rows of the table
 }
 
 // statement begins a statement that is expected to send or fetch size bytes of data. lib/pq and

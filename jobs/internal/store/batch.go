@@ -121,7 +121,7 @@ func (s Batches) CloseBatch(ctx context.Context, batch int64) error {
 		} else if n == 0 {
 			return tx.Batches().isBatch(ctx, batch)
 		}
-		if _, ok := tx.on.(callerTx); ok { // its snapshot may hide members
+		if _, ok := tx.on.(callerTx); ok { // the caller's snapshot may hide members
 			return tx.Batches().watchMember(ctx, edge{batch, -batch}) // no job has that ID, so Drain moves on
 		}
 		return tx.Batches().advanceBatch(ctx, edge{batch, 0})

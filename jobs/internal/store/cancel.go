@@ -69,13 +69,16 @@ func (s Control) cancelLater(ctx context.Context, ids []int64) (running []int64,
 	return running, s.acrossSwitchover(ctx, func() error { return s.Events().insertEvents(ctx, `{cancel}`, running) })
 }
 
+// slowWriterDelay is far longer than a write takes on SQLite, unless it waits for a transaction.
+const slowWriterDelay = 300 * time.Millisecond
+
 // IfWriterIsSlow calls fn on SQLite unless done is called soon. There, the transaction of the worker
 // that is to be cancelled keeps the request from being written, and may have the only connection.
 func (s *Store) IfWriterIsSlow(fn func()) (done func() bool) {
 	if s.d != dialect.SQLite {
 		return func() bool { return false }
 	}
-	return time.AfterFunc(300*time.Millisecond, fn).Stop
+	return time.AfterFunc(slowWriterDelay, fn).Stop
 }
 
 // CancelMany cancels the newest jobs first, so that none starts because an older one has ended. It

@@ -74,7 +74,7 @@ func (j *dependent) fields() []any { return []any{&j.id, &j.after, &j.order} }
 
 func (j dependent) edges() (edges []edge) {
 	for _, after := range ParseIDs(j.after) {
-		if after >= j.id { // it did not exist at the time; no job has a negative ID
+		if after >= j.id { // the dependency did not exist at the enqueue; no job has a negative ID
 			after = -after
 		}
 		edges = append(edges, edge{j.id, after})
@@ -251,6 +251,9 @@ func (s Dependencies) resolveWaiting(ctx context.Context, keys *KeyWaiter, ids [
 
 const isLinked = ` AND state*1={blocked} AND held={for_jobs}`
 
+// waitsPerDelete keeps a DELETE short, because each row adds an OR to its condition.
+const waitsPerDelete = 50
+
 // applyLinks deletes the links from locked jobs to ended ones, and releases or cancels the former.
 func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r resolution, err error) {
 	// A node of an earlier release deletes a job without its links.
@@ -278,7 +281,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 			failed[reason] = append(failed[reason], l.job)
 		}
 	}
-	for chunk := range slices.Chunk(obsolete, 50) {
+	for chunk := range slices.Chunk(obsolete, waitsPerDelete) {
 		if err := s.run(ctx, s.deleteFrom(`nines_job_waits`, `PRIMARY`)+strings.Join(chunk, " OR ")); err != nil {
 			return r, err
 		}

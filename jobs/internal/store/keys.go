@@ -22,7 +22,7 @@ const keySlots = 1 << 16
 // lockKeys locks keys of a family until the transaction ends. Call it once per transaction.
 // Earlier releases take an exclusive lock on the family's name, so it also shares that lock.
 func (s Keys) lockKeys(ctx context.Context, family string, keys []string) error {
-	if s.d == dialect.SQLite { // it has one writer
+	if s.d == dialect.SQLite { // SQLite has one writer
 		return nil
 	}
 	for {
@@ -113,6 +113,9 @@ func (s Keys) makeMoves(ctx context.Context, moves []move) (total int, left []st
 	return total, left, nil
 }
 
+// keysPerUnion limits a statement that has a SELECT for each key. SQLite allows 500 of them.
+const keysPerUnion = 100
+
 // perKey runs a query for each key, in few statements, and returns the rows in no order. query gets
 // the key as an expression.
 func perKey[T any](ctx context.Context, s *Store, keys []string, fields func(*T) []any,
@@ -121,7 +124,7 @@ func perKey[T any](ctx context.Context, s *Store, keys []string, fields func(*T)
 		i int
 		v T
 	}
-	all, size := map[string][]T{}, 100
+	all, size := map[string][]T{}, keysPerUnion
 	if s.d == dialect.Postgres {
 		size = batchSize
 	}

@@ -94,7 +94,7 @@ func (s Control) retryKeyed(ctx context.Context, id int64) (bool, error) {
 	if s.d == dialect.MySQL && s.duplicateKey(err) {
 		return false, nil
 	}
-	return n > 0 || s.d == dialect.MySQL, err // it does not count a row that keeps its values
+	return n > 0 || s.d == dialect.MySQL, err // MySQL does not count a row that keeps its values
 }
 
 // retried is the SET clause of a retry. MySQL assigns from left to right, so each column is read

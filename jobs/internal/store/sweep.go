@@ -153,7 +153,7 @@ func (s Sweeps) SweepNext(ctx context.Context, sweep Sweep) (n int, more bool, e
 	before := at
 	n, err = s.SweepPage(ctx, sweep, &at)
 	if at != before {
-		text, _ := json.Marshal(at) // it has only strings and a number
+		text, _ := json.Marshal(at) // the position has only strings and a number
 		err = errors.Join(err, s.savePlace(ctx, string(sweep), string(text)))
 	}
 	return n, at != Cursor{}, err

@@ -287,11 +287,12 @@ func (d *decoder) recordInto(r *Record) *Record {
 
 func (d *decoder) termInfo() TermInfo {
 	o := TermInfo{Term: d.term(), Replica: d.symbol()}
+	const replicaKnown, replicaLeft = 1, 2
 	f := d.byte()
-	if f > 3 {
+	if f > replicaKnown|replicaLeft {
 		d.fail()
 	}
-	o.ReplicaKnown, o.ReplicaLeft = f&1 != 0, f&2 != 0
+	o.ReplicaKnown, o.ReplicaLeft = f&replicaKnown != 0, f&replicaLeft != 0
 	return o
 }
 

@@ -8,5 +8,10 @@
 //
 // To add a setup or an event, add an entry to the table in setups_test.go or events_test.go. An
 // event asserts nothing. It states as a laws.Fault what it takes away, and that must follow from
-// the event alone, never from what the library is seen to do.
+// the event alone, never from what the library is seen to do. The function stall in
+// servers_test.go is the shortest example.
+//
+// The plain setups get a new event at once, and another setup gets it if its entry names it. Run the
+// new cells and then make drills-matrix, or TestMatrixIsCurrent fails. Add a row to the tables of
+// docs/reliability.md too.
 package drills

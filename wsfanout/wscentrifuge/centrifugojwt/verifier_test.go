@@ -166,6 +166,14 @@ func TestClaims(t *testing.T) {
 		must(s.connect(sign(claims{"Sub": "ann", "Channels": []string{"a"}}))))
 }
 
+// Centrifugo ignores the case of names, so a backend may sign a struct without tags.
+func TestCapitalizedClaimsStillLimitAToken(t *testing.T) {
+	s := newServer(t, centrifugojwt.Config{Secret: secret})
+	require.Zero(t, must(s.connect(sign(claims{"sub": "ann", "Exp": 1}))).Expires.Unix())
+	s.refuses(s.connect(sign(claims{"sub": "ann", "Channel": "room"})))
+	require.Equal(t, "ann", must(s.subscribe(sign(claims{"Sub": "ann", "channel": "room"}))).User)
+}
+
 func TestRefreshRefusesOnlyChangedClaims(t *testing.T) {
 	s, both := newServer(t, centrifugojwt.Config{Secret: secret}), []string{"news", "team"}
 	old := must(s.connect(sign(claims{"channels": both})))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/gateway"
+	"github.com/nines-go/nines/wsfanout/wscentrifuge/internal/clientid"
 )
 
 // A Grant is the content of a subscription token.
@@ -83,8 +84,11 @@ func (s *session) Authorizer(ctx context.Context, name string) func(context.Cont
 	if t == nil {
 		return nil
 	}
+	s.mu.Lock()
+	client := s.client
+	s.mu.Unlock()
 	return func(ctx context.Context, id wsfanout.Identity, name string) error {
-		g, err := s.cfg.VerifyToken(ctx, id, t.text)
+		g, err := s.cfg.VerifyToken(context.WithValue(ctx, clientid.Key{}, client), id, t.text)
 		if err != nil {
 			return err
 		} else if g.User != id.User || g.Channel != name {

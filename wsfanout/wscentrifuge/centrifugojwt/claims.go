@@ -2,7 +2,6 @@ package centrifugojwt
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -17,43 +16,29 @@ type Claims struct {
 	Meta     json.RawMessage // the claim "meta", which other clients never see
 }
 
-// A payload holds the claims of either kind of token.
+// A payload holds the claims of either kind of token. As in Centrifugo, names match in any case.
 type payload struct {
 	jwt.RegisteredClaims
-	Claims
-	channel  string // set only in a subscription token
-	expireAt *int64
+	Channel    string              `json:"channel"` // set only in a subscription token
+	Client     any                 `json:"client"`  // in a connection token, the application's own claim
+	ExpireAt   *int64              `json:"expire_at"`
+	Channels   []string            `json:"channels"`
+	Subs       map[string]struct{} `json:"subs"`
+	Info       json.RawMessage     `json:"info"`
+	BinaryInfo []byte              `json:"b64info"`
+	Meta       json.RawMessage     `json:"meta"`
 }
 
-// UnmarshalJSON matches names exactly. With struct tags, an application's own claim "Channels" would
-// subscribe the client.
-func (p *payload) UnmarshalJSON(text []byte) error {
-	var all map[string]json.RawMessage
-	if err := json.Unmarshal(text, &all); err != nil {
-		return err
+// claims chooses between the two forms of the channels and of the info.
+func (p *payload) claims() Claims {
+	channels, info := slices.Values(p.Channels), p.Info
+	if len(p.Subs) > 0 {
+		channels = maps.Keys(p.Subs)
 	}
-	var subs map[string]struct{}
-	for name, field := range map[string]any{
-		"sub": &p.Subject, "aud": &p.Audience, "iss": &p.Issuer,
-		"exp": &p.ExpiresAt, "nbf": &p.NotBefore, "expire_at": &p.expireAt,
-		"channel": &p.channel, "channels": &p.Channels, "subs": &subs, "b64info": &p.Info, "meta": &p.Meta,
-	} {
-		if all[name] == nil {
-			continue
-		}
-		if err := json.Unmarshal(all[name], field); err != nil {
-			return fmt.Errorf("claim %q: %w", name, err)
-		}
+	if len(p.BinaryInfo) > 0 {
+		info = p.BinaryInfo
 	}
-	if len(p.Info) == 0 {
-		p.Info = all["info"]
-	}
-	if len(subs) > 0 {
-		p.Channels = slices.Collect(maps.Keys(subs))
-	}
-	slices.Sort(p.Channels)
-	p.Channels = slices.Compact(p.Channels)
-	return nil
+	return Claims{Channels: slices.Compact(slices.Sorted(channels)), Info: info, Meta: p.Meta}
 }
 
 // longAgo is the expiry that makes a client fetch another token. The zero time would mean never.
@@ -69,9 +54,9 @@ func (p *payload) usable() bool {
 // expires returns when the token's access ends, or the zero time for never.
 func (p *payload) expires() time.Time {
 	switch {
-	case p.expireAt != nil && *p.expireAt > 0:
-		return time.Unix(*p.expireAt, 0)
-	case p.expireAt == nil && p.ExpiresAt != nil:
+	case p.ExpireAt != nil && *p.ExpireAt > 0:
+		return time.Unix(*p.ExpireAt, 0)
+	case p.ExpireAt == nil && p.ExpiresAt != nil:
 		return p.ExpiresAt.Time
 	}
 	return time.Time{}

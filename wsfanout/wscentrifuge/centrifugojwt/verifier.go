@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/wscentrifuge"
+	"github.com/nines-go/nines/wsfanout/wscentrifuge/internal/clientid"
 )
 
 // A Verifier checks tokens. Use New to get one. It is safe for concurrent use.
@@ -91,10 +92,10 @@ func (v *Verifier) authenticate(_ context.Context, token []byte) (wsfanout.Ident
 	if err != nil {
 		return wsfanout.Identity{}, err
 	}
-	if p.channel != "" {
+	if p.Channel != "" {
 		return wsfanout.Identity{}, forbidden(`a connection token must not have the claim "channel"`)
 	}
-	id := wsfanout.Identity{User: p.Subject, Expires: p.expires(), Data: p.Claims}
+	id := wsfanout.Identity{User: p.Subject, Expires: p.expires(), Data: p.claims()}
 	if !p.usable() {
 		id.Expires = longAgo
 	}
@@ -116,15 +117,18 @@ func (v *Verifier) refresh(ctx context.Context, old wsfanout.Identity, token str
 	return id, nil
 }
 
-func (v *Verifier) grant(_ context.Context, _ wsfanout.Identity, token string) (wscentrifuge.Grant, error) {
+func (v *Verifier) grant(ctx context.Context, _ wsfanout.Identity, token string) (wscentrifuge.Grant, error) {
 	p, err := v.parse(token)
 	if err != nil {
 		return wscentrifuge.Grant{}, err
 	}
-	if p.channel == "" {
+	if p.Channel == "" {
 		return wscentrifuge.Grant{}, forbidden(`a subscription token needs the claim "channel"`)
 	}
-	grant := wscentrifuge.Grant{User: p.Subject, Channel: p.channel, Expires: p.expires(), Info: p.Info}
+	if p.Client != nil && p.Client != "" && p.Client != ctx.Value(clientid.Key{}) {
+		return wscentrifuge.Grant{}, forbidden("the token is for another connection")
+	}
+	grant := wscentrifuge.Grant{User: p.Subject, Channel: p.Channel, Expires: p.expires(), Info: p.claims().Info}
 	if !p.usable() {
 		grant.UseBy = longAgo
 	}

@@ -162,8 +162,8 @@ func TestClaims(t *testing.T) {
 			"sub": "ann", "channels": []string{"a"}, "subs": claims{"b": claims{"data": 1}},
 			"info": 7, "b64info": "OA==", "meta": 9,
 		}))))
-	require.Equal(t, wsfanout.Identity{Data: centrifugojwt.Claims{}},
-		must(s.connect(sign(claims{"Sub": "ann", "Channels": []string{"a"}}))))
+	require.Equal(t, wsfanout.Identity{User: "ann", Data: centrifugojwt.Claims{Channels: []string{"a"}}},
+		must(s.connect(sign(claims{"Sub": "ann", "Channels": []string{"a"}, "client": 7}))))
 }
 
 // Centrifugo ignores the case of names, so a backend may sign a struct without tags.

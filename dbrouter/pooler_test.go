@@ -68,3 +68,15 @@ func testPoolerQueuesProbes(t *testing.T, s *setup, c *lab.PostgresCluster) {
 	require.NoError(t, tx.QueryRowContext(ctx, "SELECT 1").Scan(new(int)))
 	require.NoError(t, tx.Commit())
 }
+
+// Only the probes can end a statement that has no timeout.
+func testReplicaFreezesBehindPooler(t *testing.T, s *setup, c *lab.PostgresCluster) {
+	r, ctx := openBehindPooler(t, s, c, "default_pool_size = 5"), timing.Context(t)
+	tx, server := s.beginRead(t, r)
+	require.Equal(t, 1, server)
+	r.RestoreTimeouts(t, 1)
+	c.Pause(1)
+	defer c.Resume(1)
+	require.Error(t, tx.QueryRowContext(dbrouter.WithQueryTimeout(ctx, -1), "SELECT 1").Scan(new(int)))
+	require.NoError(t, ctx.Err(), "the statement ran to the test's deadline")
+}

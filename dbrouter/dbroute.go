@@ -36,8 +36,6 @@ type operation struct {
 	rows   *sqlconn.Rows
 	result driver.Result
 	tx     driver.Tx
-
-	movable bool // the attempt belongs in source.movable
 }
 
 // scope holds the contexts of an operation. Its rows or transaction take them over.
@@ -157,7 +155,7 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 		if read.s.role == roleMaster {
 			return c.runOnMaster(ctx, op)
 		}
-		op.need, op.movable = read.need, read.movable()
+		op.need = read.need
 		err := c.attempt(ctx, read.t, read.s, op)
 		read.hung = err != nil && op.call.Aborted() != nil
 		if err != nil && op.executes() && read.t.classify(err) == FaultReadOnly {
@@ -178,7 +176,7 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 	if c.h.reader != nil && c.h.reader.noMaster {
 		return c.h.r.top.Load().noReplica()
 	}
-	op.need, op.movable = requirement{}, false
+	op.need = requirement{}
 	w := c.h.r.master.begin(ctx, resultNone, op.Query)
 	w.onlyReads = op.onlyReads() || op.kind == opPrepare
 	switch {
@@ -212,10 +210,6 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 		c.release()
 	}
 	ctx = op.track(ctx, s)
-	if op.call != nil && op.movable {
-		s.movable.Add(op.call)
-		defer s.movable.Remove(op.call)
-	}
 	// Like database/sql, try two pooled connections and then a new one.
 	for try := range 3 {
 		if try == 2 {

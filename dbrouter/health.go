@@ -106,10 +106,6 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	case err == nil:
 	case timedOut && s.countTimeout() < s.maxTimeouts():
 		return 0 // probe again at once, since this process may have been starved
-	case timedOut && t.toleratesSilence(s):
-		r.markDown(t, s, err, false)
-		s.movable.CancelAll(errHung)
-		return next
 	case timedOut || t.classifyOn(s, err) == FaultConnection:
 		r.markDown(t, s, err, true)
 		return next

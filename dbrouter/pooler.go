@@ -22,21 +22,3 @@ func (t *topology) classifyOn(s *source, err error) Fault {
 	}
 	return fault
 }
-
-// toleratesSilence reports whether work on s goes on when its probes time out. Behind a pooler, the
-// probes may only be queued behind that very work. If the server is frozen, QueryTimeout ends it.
-func (t *topology) toleratesSilence(s *source) bool {
-	return t.cfg.Pooler && t.cfg.QueryTimeout > 0 && s.isReplica()
-}
-
-// movable reports whether the next attempt belongs in source.movable.
-func (c *readCall) movable() bool {
-	if !c.t.toleratesSilence(c.s) {
-		return false
-	}
-	if !c.rd.noMaster {
-		return true
-	}
-	other := c.t.nextSource(c.rd.search, append([]*source{c.s}, c.tried...))
-	return other != nil && !other.leadsToMaster()
-}

@@ -2,11 +2,8 @@ package dbrouter_test
 
 import (
 	"database/sql"
-	"errors"
-	"sync"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -39,34 +36,6 @@ func testPoolerRefusesLogins(t *testing.T, s *setup, c *lab.PostgresCluster) {
 	require.True(t, r.Stats().Sources[1].Healthy)
 	require.NoError(t, first.Commit())
 	require.Equal(t, 1, must(s.serves(timing.Context(t), r.Replica())))
-}
-
-// The program's own transaction takes the pooler's only connection, so that probes time out.
-func testPoolerQueuesProbes(t *testing.T, s *setup, c *lab.PostgresCluster) {
-	r, ctx := openBehindPooler(t, s, c, "default_pool_size = 1"), timing.Context(t)
-	r.RestoreTimeouts(t, 1)
-	tx, server := s.beginRead(t, r)
-	for server != 1 { // A stall has taken the replica out of rotation.
-		require.NoError(t, errors.Join(tx.Rollback(), ctx.Err()))
-		tx, server = s.beginRead(t, r)
-	}
-	var readers sync.WaitGroup
-	for _, read := range []func() (int, error){
-		func() (int, error) { return s.serves(ctx, r.Replica()) },
-		func() (port int, err error) {
-			err = r.Replica().DB().QueryRowContext(ctx, "SELECT "+s.port).Scan(&port)
-			return s.at(port), err
-		},
-	} {
-		readers.Go(func() { // The read that waits in the pooler's queue moves to the master.
-			server, err := read()
-			assert.NoError(t, err)
-			assert.Equal(t, 0, server)
-		})
-	}
-	readers.Wait()
-	require.NoError(t, tx.QueryRowContext(ctx, "SELECT 1").Scan(new(int)))
-	require.NoError(t, tx.Commit())
 }
 
 // Only the probes can end a statement that has no timeout.

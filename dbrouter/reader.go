@@ -33,7 +33,7 @@ type Reader struct {
 func (c *readCall) run(ctx context.Context, query string, res resultKind,
 	attempt func(ctx context.Context, db *sqlx.DB) error) (err error) {
 	for c.refusal == nil {
-		err = c.try(c.startAttempt(ctx, res), attempt)
+		err = attempt(c.startAttempt(ctx, res), c.s.db)
 		if err == nil && res != resultNone {
 			c.call = nil // the rows or the transaction will end it
 		}
@@ -43,15 +43,6 @@ func (c *readCall) run(ctx context.Context, query string, res resultKind,
 		}
 	}
 	return err
-}
-
-// try makes one attempt with the context from startAttempt.
-func (c *readCall) try(ctx context.Context, attempt func(context.Context, *sqlx.DB) error) error {
-	if c.call != nil && c.movable() {
-		c.s.movable.Add(c.call)
-		defer c.s.movable.Remove(c.call)
-	}
-	return attempt(ctx, c.s.db)
 }
 
 // startAttempt returns the context for an attempt, which is canceled if its source is found hung.

@@ -68,9 +68,6 @@ type source struct {
 	loggedProblems []problem                // used by the monitor only
 
 	inFlight sqlconn.InFlight
-	// movable has the reads that have not returned and could be repeated on another source. It is
-	// used only where topology.toleratesSilence holds.
-	movable  sqlconn.CallSet
 	dropMu   sync.Mutex    // serializes dropIdle
 	renewMu  sync.RWMutex  // orders renew and release
 	renewals atomic.Uint64 // calls of renew

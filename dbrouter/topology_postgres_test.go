@@ -34,7 +34,6 @@ func TestPostgresTopologies(t *testing.T) {
 			t.Run("unprivileged", func(t *testing.T) { s.keepsGuarantees(t, s.quick(s.dsn(0), s.dsn(1))) })
 			t.Run("PgBouncer", func(t *testing.T) { testBehindPgBouncer(t, s, c) })
 			t.Run("full pooler", func(t *testing.T) { testPoolerRefusesLogins(t, s, c) })
-			t.Run("busy pooler", func(t *testing.T) { testPoolerQueuesProbes(t, s, c) })
 			t.Run("frozen behind a pooler", func(t *testing.T) { testReplicaFreezesBehindPooler(t, s, c) })
 			t.Run("balanced name", func(t *testing.T) { testBalancedName(t, s) })
 			t.Run("two names", func(t *testing.T) { testTwoNames(t, s) })

@@ -86,7 +86,8 @@ func TestIdleHubsAnnounceTogether(t *testing.T) {
 			time.Sleep(700 * time.Millisecond)
 		}
 		time.Sleep(5 * time.Second)
-		withHubs, _ := g.cost(5)
+		// Occasional traffic, such as memberlist's exchange of state, would dominate a short window.
+		withHubs, _ := g.cost(20)
 		require.Less(g.t, withHubs, bare+4*5)
 	})
 }

@@ -149,7 +149,7 @@ func (p Pool) explain(err error) error {
 	if err != context.DeadlineExceeded {
 		return err
 	}
-	if s := stats(p.DB); s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections {
+	if isFull(p.DB) {
 		return fmt.Errorf("the connection pool is full: %w", err)
 	}
 	return fmt.Errorf("the pool is full, or the database has not responded to a new connection: %w", err)
@@ -161,4 +161,10 @@ func stats(db DB) sql.DBStats {
 		return db.Stats()
 	}
 	return sql.DBStats{}
+}
+
+// isFull reports whether db is known to have no connection to give.
+func isFull(db DB) bool {
+	s := stats(db)
+	return s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections
 }

@@ -133,7 +133,7 @@ func (b *budget) probe(pool Pool) {
 	} else {
 		b.expire()
 	}
-	if silent || !poolWorks {
+	if silent || !poolWorks && !isFull(pool.DB) {
 		flushIdle(ctx, pool)
 	}
 	if silent {
@@ -217,8 +217,7 @@ func flushIdle(ctx context.Context, pool Pool) {
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	s := stats(pool.DB)
-	for range max(s.Idle+1, measuredSize(Key(pool.DB))) {
+	for range max(stats(pool.DB).Idle+1, measuredSize(Key(pool.DB))) {
 		wg.Go(func() {
 			c, err := pool.borrow(ctx)
 			if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // Part returns the value to list in nines.Config.Parts, without which no request passes between
-// nodes. In console.Config.Parts, it adds a card and a check. The check warns for a minute after a
+// nodes. In console.Config.Parts, it adds a card and a check. The check warns for 10 s after a
 // request was rejected, and never makes the node unready. Package ha lists the part itself.
 func (f *Forwarder) Part() any { return (*part)(f) }
 
@@ -60,7 +60,7 @@ func (p *part) Check(context.Context) error {
 	if last == nil || time.Since(last.at) >= warningTTL {
 		return nil
 	}
-	err := fmt.Errorf("forward: %q has rejected a request within the last minute: %w", p.name, last.reason)
+	err := fmt.Errorf("forward: %q has rejected a request within the last %v: %w", p.name, warningTTL, last.reason)
 	return health.Warning(err, health.Remedy(last.reason))
 }
 

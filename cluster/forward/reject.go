@@ -23,7 +23,7 @@ var (
 )
 
 // warningTTL is how long the check reports a rejection, which spans a usual interval of monitoring.
-const warningTTL = time.Minute
+const warningTTL = 10 * time.Second
 
 type rejection struct {
 	at     time.Time

@@ -155,7 +155,7 @@ func TestLimit(t *testing.T) {
 				require.Equal(t, http.StatusSwitchingProtocols, g.get(limited, limited).StatusCode)
 
 				conn.Close()
-				time.Sleep(time.Minute)
+				time.Sleep(10 * time.Second)
 				require.NoError(t, limited.check())
 				require.Equal(t, http.StatusSwitchingProtocols, g.get(g.a, g.b).StatusCode)
 			})

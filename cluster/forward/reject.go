@@ -22,7 +22,8 @@ var (
 		"give the forwarder the handler that does the work, and not the one that calls Serve")
 )
 
-// warningTTL is how long the check reports a rejection, which spans a usual interval of monitoring.
+// warningTTL is how long the check reports a rejection. It must recover soon after an outage, and
+// the metrics keep the count.
 const warningTTL = 10 * time.Second
 
 type rejection struct {

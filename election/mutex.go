@@ -200,9 +200,13 @@ func (m *Mutex) noteAttempt(err error) {
 func (m *Mutex) try(ctx context.Context, c *lease.Contender) (*lease.Grant, error) {
 	m.attempts.Begin()
 	g, err := c.Try(ctx)
-	if held, ok := errors.AsType[*lease.HeldError](err); ok && !held.Blocked {
+	held, isHeld := errors.AsType[*lease.HeldError](err)
+	switch {
+	case isHeld && !held.Blocked:
 		m.attempts.End(nil)
-	} else {
+	case g == nil && err == nil: // The row must be observed first, as after a restart of the server.
+		m.attempts.End(context.Canceled) // That is neither a success nor a failure.
+	default:
 		m.attempts.End(err)
 	}
 	return g, err

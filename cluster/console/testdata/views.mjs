@@ -47,7 +47,7 @@ async function useLinks({ page, shows, check }) {
   await page.goto(LINKED);
   await shows("1 via SQL");
   await page.locator("#lines path.sql").waitFor({ state: "attached" });
-  await shows(/^twin \(\w{4}\)$/);
+  await shows(/^twin#\w{4}$/);
   await page.goto(`${LINKED}#cluster`);
   await shows("links through the database");
   await page.goto(`${LINKED}#files`); // its card has the statistics of the store

@@ -27,7 +27,7 @@ func (s *Store) unblock(ctx context.Context, pid int64) error {
 // endBlockers runs the statements of unblock. On PostgreSQL it can end sessions of the same role.
 // MariaDB and MySQL need the privileges that blockers names.
 //
-// Only a wait for a row counts. A fence locks no table, so whoever does is a dump or a migration.
+// Only a wait for a row counts, because a blocking table lock belongs to a dump or a migration.
 // The session must also still be acquiring, because a late statement can run after a pooler has
 // passed it on.
 func (s *Store) endBlockers(ctx context.Context, c *connbudget.Conn, pid int64) error {

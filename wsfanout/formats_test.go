@@ -39,7 +39,7 @@ func (c replyCounter) Post(ctx context.Context, to, topic string, payload []byte
 // A replica that is also the origin and an edge needs neither PUBACK nor LIVE, unless one of the
 // hubs has an older format.
 func TestReplicaServesItself(t *testing.T) {
-	for format, want := range map[wire.Version]int64{wire.V1: 2, wire.V2: 2, wire.V3: 0} {
+	for format, want := range map[wire.Version]int64{wire.V1: 2, wire.V2: 2, wire.V3: 0, wire.V4: 0} {
 		bubble.Test(t, func(t *testing.T) {
 			net := wsfanouttest.NewNetwork()
 			var wg sync.WaitGroup

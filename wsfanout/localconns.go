@@ -35,7 +35,7 @@ func (c connOwner) Subscribed(s *delivery.Subscriber) {
 // initDelivery derives c.out from the other fields of a new connection.
 func (c *Conn) initDelivery() {
 	c.out = delivery.Client{
-		Owner: connOwner{c}, Sock: c.sock, InProcess: c.kind == inProcess, NoFills: c.kind == translated,
+		Owner: connOwner{c}, Sock: c.sock, InProcess: c.kind == inProcess, Translated: c.kind == translated,
 		Subs: map[string]*delivery.Subscriber{},
 	}
 	if g := c.gateway; g != nil && g.perConn {

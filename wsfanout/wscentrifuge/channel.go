@@ -1,7 +1,6 @@
 package wscentrifuge
 
 import (
-	"slices"
 	"time"
 
 	"github.com/centrifugal/protocol"
@@ -17,6 +16,9 @@ import (
 // could belong to either side of a partition, so the SDK must learn the new one. The server announces
 // its own subscriptions again. Any other is interrupted, and the SDK subscribes again from its
 // position. The result of a recovery waits for the first recovered message, and names its epoch.
+//
+// Some SDKs renew a subscription by the server only by reconnecting. They are given the epoch that
+// the leader writes, even if the topic has no message of it yet, so one reconnect serves all topics.
 //
 // The states of a channel, in their usual order:
 type channelState uint8
@@ -46,6 +48,7 @@ type channel struct {
 	pos      frame.Position            // the client's position, once it has the result
 	result   *protocol.SubscribeResult // nil once the client has it
 	until    uint64                    // the offset at which replaying ends
+	current  string                    // the epoch that may stand for those of the records up to until
 	missed   bool                      // a record or join has passed while the result was withheld
 	answered chan struct{}             // closed when the request is settled; nil after that
 }
@@ -135,6 +138,7 @@ func (c *channel) unsubscribed(code uint32, reason string) *protocol.Reply {
 }
 
 func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
+	c.current, c.until = ev.Current, ev.Offset+uint64(ev.N)
 	if c.result == nil { // The session has asked again for the records that it has missed.
 		c.settle()
 		c.state = live
@@ -143,7 +147,7 @@ func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
 		}
 		return nil
 	}
-	c.pos, c.until = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}, ev.Offset+uint64(ev.N)
+	c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
 	c.result.Recovered = ev.Kind == frame.Resumed
 	if ev.N > 0 && ev.Kind != frame.Fresh {
 		c.state = replaying
@@ -160,6 +164,7 @@ func (s *session) replayLocked(c *channel, ev *event) *sock.Frame {
 	case ev.Type == frame.Gap:
 		c.result.Recovered = false
 		if ev.N == 0 { // The log has changed, so the announced records may not come.
+			c.current = ""
 			return s.announceLocked(c)
 		}
 	case ev.Type == frame.Message && c.result.Recovered:
@@ -179,6 +184,9 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 	if c.mustRecover && !result.Recovered {
 		delete(s.channels, c.name)
 		return s.encoding.frame(failure(c.id, errorUnrecoverable, "unrecoverable position"))
+	}
+	if c.id == 0 && !takesNewEpoch[s.hello.Name] && c.current != "" && c.pos.Offset <= c.until {
+		c.pos.Epoch = c.current
 	}
 	result.Epoch, result.Offset = c.pos.Epoch, c.pos.Offset-uint64(len(result.Publications))
 	if !s.connected {
@@ -203,19 +211,19 @@ func (c *channel) subscribed(offset uint64) *protocol.Reply {
 // takesNewEpoch names the SDKs that heed a second subscribe push. Those for Go and Python ignore it.
 var takesNewEpoch = map[string]bool{"js": true, "dart": true, "swift": true, "java": true}
 
+// inEpoch reports whether the epoch that the client knows also serves for a message's position.
+func (c *channel) inEpoch(ev *event) bool {
+	return ev.Epoch == c.pos.Epoch || c.pos.Epoch == c.current && ev.Offset <= c.until
+}
+
 func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 	switch {
-	case ev.Type == frame.Message && ev.Epoch == c.pos.Epoch:
+	case ev.Type == frame.Message && c.inEpoch(ev):
 		c.pos.Offset = ev.Offset
 		return ev.push(s.encoding)
 	case ev.Type == frame.Message && c.id == 0 && takesNewEpoch[s.hello.Name]:
 		c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
 		return s.encoding.frame(c.subscribed(ev.Offset-1), push(&protocol.Push{Channel: c.name, Pub: ev.publication(s.encoding)}))
-	case ev.Type == frame.Message && c.id == 0 && slices.Contains(s.cfg.Resubscribe, s.hello.Name):
-		// The pushes share one WebSocket message, so a lost connection cannot separate them.
-		c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
-		return s.encoding.frame(c.unsubscribed(unsubscribeByServer, "new epoch"), c.subscribed(ev.Offset-1),
-			push(&protocol.Push{Channel: c.name, Pub: ev.publication(s.encoding)}))
 	case ev.Type == frame.Ephemeral && c.id == 0 && s.encoding == protobuf:
 		// Without an offset, centrifuge-js 5.7 would next recover from offset 0.
 		pub := &protocol.Publication{Offset: c.pos.Offset, Data: ev.data}

@@ -23,14 +23,6 @@ type Config struct {
 	// it. It is called once for each connection, and returns what other subscribers see of it. That
 	// may be nil. With more than 1 KiB, the connection is refused.
 	ConnInfo func(id wsfanout.Identity) []byte
-	// Resubscribe lists the names of clients, such as "go", that stay connected when the topic of a
-	// server-side subscription gets a new leader. They get an "unsubscribed" event and at once a
-	// "subscribed" event, and miss no message. Other clients reconnect once for each such topic,
-	// except that those named js, dart, swift or java need neither.
-	//
-	// Do not list an app that takes the first event for a lasting removal. Nor list one that uses
-	// centrifuge-python, which would stay unsubscribed.
-	Resubscribe []string
 }
 
 // Handler returns a WebSocket endpoint of the hub. It panics if hub is nil.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
-	"github.com/nines-go/nines/wsfanout/wscentrifuge"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -149,21 +148,48 @@ func TestRecoveryOfManySubscriptionsByTheServer(t *testing.T) {
 	})
 }
 
-func TestResubscribeKeepsTheConnection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		p := startPair(t, wsfanout.Config{})
-		n := p.survivor.with(t, wscentrifuge.Config{Resubscribe: []string{"go"}})
-		c, unlisted := n.dial(t), n.connect(t, "ann")
-		c.call(`"connect":{"token":"ann","name":"go"}`)
-		require.NoError(t, n.Hub.SubscribeUser(t.Context(), "ann", p.topic))
-		c.next()
-		unlisted.next()
-		p.crash()
-		n.publish(t, p.topic, 1, 2)
-		unlisted.requireClosed(3010)
-		require.NotNil(t, c.next().Push.Unsubscribe)
-		at := c.next().Push.Subscribe
-		c.receive(1, 2)
-		require.True(t, n.dial(t).call(reconnect, p.topic, at.Epoch, at.Offset+2).Connect.Subs[p.topic].Recovered)
-	})
+// The SDKs for Go and Python learn the epoch of a subscription by the server only by reconnecting.
+func TestOneReconnectRenewsAllEpochs(t *testing.T) {
+	for _, missed := range []int{0, 1, 3} {
+		bubble.Test(t, func(t *testing.T) {
+			var topics []string
+			p := startPair(t, wsfanout.Config{
+				OnConnect: func(ctx context.Context, c *wsfanout.Conn) error { return c.Subscribe(ctx, topics...) },
+			})
+			n := p.survivor
+			for i := 0; len(topics) < 10; i++ {
+				if topic := fmt.Sprint("room/", i); n.Hub.Home(topic) == n.Hub.Home(p.topic) {
+					topics = append(topics, topic)
+					n.publish(t, topic, 0, 0)
+				}
+			}
+			var subs []byte
+			for topic, at := range n.dial(t).call(`"connect":{"token":"ann"}`).Connect.Subs {
+				subs = fmt.Appendf(subs, `,%q:{"recover":true,"epoch":%q,"offset":%d}`, topic, at.Epoch, at.Offset)
+				n.publish(t, topic, 1, missed)
+			}
+			p.crash()
+			wsfanouttest.Settled(t, n.Server.Server)
+
+			c := n.dial(t)
+			results := c.call(`"connect":{"token":"ann","subs":{%s}}`, subs[1:]).Connect.Subs
+			for range max(0, missed-1) * len(topics) { // The results hold the first ones.
+				require.NotNil(t, c.next().Push.Pub)
+			}
+			for _, topic := range topics {
+				require.True(t, results[topic].Recovered)
+				n.publish(t, topic, missed+1, missed+1)
+				c.receive(missed+1, missed+1)
+			}
+
+			// Each offset on the way recovers under the one epoch that the client knows.
+			topic, at := topics[0], results[topics[0]]
+			for seen := range missed + 1 {
+				c := n.dial(t)
+				result := c.call(reconnect, topic, at.Epoch, at.Offset+uint64(seen)).Connect.Subs[topic]
+				require.Equal(t, []string{fmt.Sprint(seen + 1)}, dataOf(result.Publications))
+				c.receive(seen+2, missed+1)
+			}
+		})
+	}
 }

@@ -21,13 +21,13 @@ type Owner interface {
 
 // A Client is delivery's side of a connection.
 type Client struct {
-	Owner     Owner
-	Sock      *sock.Socket
-	Suspended *atomic.Bool // if not nil, delivery pauses while it is true
-	PerConn   *Memberships // if not nil, it is told of connections instead of users
-	InProcess bool         // it is a wsfanout.Subscription
-	HasDevice bool         // its cursor is stored, so it must not pass a gap that could be filled later
-	NoFills   bool         // its positions cannot describe a fill
+	Owner      Owner
+	Sock       *sock.Socket
+	Suspended  *atomic.Bool // if not nil, delivery pauses while it is true
+	PerConn    *Memberships // if not nil, it is told of connections instead of users
+	InProcess  bool         // it is a wsfanout.Subscription
+	HasDevice  bool         // its cursor is stored, so it must not pass a gap that could be filled later
+	Translated bool         // it uses a gateway, whose positions cannot describe a fill
 
 	// These fields change only while all of delivery is locked.
 	Unregistered bool

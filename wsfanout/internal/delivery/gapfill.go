@@ -52,7 +52,7 @@ type pendingFill struct {
 // must send report.
 func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) bool {
 	f := &d.filler
-	if f.fn == nil || s.conn.NoFills {
+	if f.fn == nil || s.conn.Translated {
 		return false
 	}
 	if f.workers < maxConcurrentFills {

@@ -160,6 +160,9 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 		a = s.applyStartPoint(*a)
 	}
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
+	if c.Translated {
+		f.Current = a.Current.String()
+	}
 	if a.Kind != home.Gapped {
 		s.pos = a.Start
 	}

@@ -165,6 +165,10 @@ type Server struct {
 	More   bool   `json:"more,omitempty"`   // done of history
 	Gap    bool   `json:"gap,omitempty"`    // done of history
 	Exact  string `json:"exact,omitempty"`  // see WithExact
+
+	// Current is set only in a subscribed frame for a gateway. It is the epoch that the topic's
+	// leader writes, which may stand for that of the start and of the N records that follow.
+	Current string `json:"current,omitempty"`
 }
 
 // Client is any frame of a client.

@@ -224,6 +224,7 @@ type Answer struct {
 	From    Position  // Gapped only: the position in the client's cursor
 	Start   Position  // the position before Records; set even for an empty topic
 	Records []*Record // in order; the client skips any that it has seen (R19)
+	Current Term      // if not zero, the epoch that the leader writes (R32)
 }
 
 // A Deliver carries records for every client of the topic whose Answer precedes it in the order of

@@ -58,7 +58,7 @@ func (p *partition) repeatDirect() {
 // step, such as a revocation, would get there first.
 func (p *partition) mayDelegate(topic string) bool {
 	n, l := p.node, p.leader
-	if p.replica == "" || !n.allReadV3 || l.needsConfirm || l.unacked.len() >= maxUnsure {
+	if p.replica == "" || n.format < wire.V3 || l.needsConfirm || l.unacked.len() >= maxUnsure {
 		return false
 	}
 	edges := l.edges[topic]
@@ -110,7 +110,12 @@ func (c *copyLog) descend() {
 	c.parent, c.parentLength = c.term, c.length
 }
 
-// checkFormats updates allReadV3. A peer's format can become known after it has become a member.
+// checkFormats updates n.format. A peer's format can become known after it has become a member.
 func (n *Node) checkFormats() {
-	n.allReadV3 = !slices.ContainsFunc(n.members, func(id string) bool { return id != n.cfg.ID && n.cfg.Format(id) < wire.V3 })
+	n.format = wire.Newest
+	for _, id := range n.members {
+		if id != n.cfg.ID {
+			n.format = min(n.format, n.cfg.Format(id))
+		}
+	}
 }

@@ -18,6 +18,7 @@ type edge struct {
 	state   edgeState
 	term    Term     // the term of the latest SUB
 	request uint64   // the number of the latest SUB
+	current Term     // the epoch that the leader writes, or zero (R32)
 	primary ClientID // the client whose cursor that SUB carried, or 0
 
 	started bool      // cur and log are set
@@ -157,7 +158,7 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 	if e.state != subscribing || m.Term != e.term || m.Request != e.request {
 		return
 	}
-	e.state = subscribed
+	e.state, e.current = subscribed, m.Current
 	from := e.cur.Pos
 	first := !e.started
 	switch {
@@ -316,7 +317,7 @@ func (e *edge) extend(start Position, records []*Record) {
 
 // answerClient outputs a client's Answer and adds it to joined. The caller removes it from waiting.
 func (e *edge) answerClient(id ClientID, c *client, a *Answer) {
-	a.Client, a.Topic = id, e.topic
+	a.Client, a.Topic, a.Current = id, e.topic, e.current
 	if a.Kind == wire.GapAnswer {
 		a.From = c.cursor.Pos
 	}

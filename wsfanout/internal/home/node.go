@@ -20,7 +20,7 @@ type Node struct {
 	leftGracefully map[string]bool // processes that sent BYE
 	slowPeers      map[string]bool // peers that cannot keep up; see SetPeerSlow
 
-	allReadV3   bool          // every member reads wire.V3 (R30)
+	format      wire.Version  // the newest one that every member reads (R30, R32)
 	directAfter time.Duration // until then, only leaders may acknowledge this node's publishes (R30)
 
 	shards []Shard

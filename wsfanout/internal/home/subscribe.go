@@ -81,10 +81,13 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 		return false
 	}
 	resp := &wire.SubOK{Header: p.header(), Term: m.Term, Request: m.Request, Topic: m.Topic, ReplayOnly: m.ReplayOnly}
+	if p.node.format >= wire.V4 {
+		resp.Current = c.epoch()
+	}
 	if l != nil {
 		p.trimBeforeRead(l, &c.used)
 	}
-	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed)
+	at, v := c.matchCursor(m.Topic, m.Cursor.Pos)
 	empty := m.Cursor.IsZero()
 	if v != present && !empty && !confirmed {
 		return false

@@ -17,6 +17,7 @@ type encoder struct {
 	b     []byte
 	v2    bool // the format is at least V2
 	v3    bool
+	v4    bool
 	nodes []string          // V2 symbols, which are few
 	index map[string]uint64 // V1 symbols
 }
@@ -128,6 +129,7 @@ type decoder struct {
 	bad      bool
 	v2       bool // the format is at least V2
 	v3       bool
+	v4       bool
 	borrow   bool // texts and bytes point into b
 	symbols  []string
 	interned map[string]string

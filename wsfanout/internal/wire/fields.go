@@ -88,6 +88,9 @@ func (e *encoder) message(m Message) {
 		e.position(m.Start)
 		e.records(m.Records)
 		e.bool(m.ReplayOnly)
+		if e.v4 {
+			e.term(m.Current)
+		}
 	case *Live:
 		e.term(m.Term)
 		e.topic(m.Topic)
@@ -204,6 +207,9 @@ func (d *Decoder) message(t tag, p Header) Message {
 			d.fail()
 		}
 		m.Reason, m.Start, m.Records, m.ReplayOnly = d.text(), d.position(), d.records(), d.bool()
+		if d.v4 {
+			m.Current = d.term()
+		}
 		return m
 	case tagLive:
 		m := d.pool.Lives.New()

@@ -15,8 +15,9 @@ const (
 	V1 Version = 1
 	V2 Version = 2
 	V3 Version = 3
+	V4 Version = 4
 
-	Newest = V3
+	Newest = V4
 )
 
 // Partitions is how many partitions topics are hashed into.
@@ -42,7 +43,7 @@ type Encoder struct {
 // Append adds a message to the current frame and reports whether the frame is full.
 func (e *Encoder) Append(m Message) (full bool) {
 	if len(e.b) == 0 {
-		e.v2, e.v3 = e.Version >= V2, e.Version >= V3
+		e.v2, e.v3, e.v4 = e.Version >= V2, e.Version >= V3, e.Version >= V4
 	}
 	if !e.v2 && m.tag() == tagWant {
 		return false
@@ -111,7 +112,8 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 	if len(frame) == 0 || frame[0] < byte(V1) || frame[0] > byte(Newest) {
 		return nil, ErrFrame
 	}
-	d.b, d.bad, d.v2, d.v3 = frame[1:], false, frame[0] >= byte(V2), frame[0] >= byte(V3)
+	d.b, d.bad = frame[1:], false
+	d.v2, d.v3, d.v4 = frame[0] >= byte(V2), frame[0] >= byte(V3), frame[0] >= byte(V4)
 	for len(d.b) > 0 {
 		var m Message
 		if d.v2 {

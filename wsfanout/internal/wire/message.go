@@ -1,9 +1,9 @@
 // Package wire defines the messages that hubs exchange about topics, and their encoding.
 //
-// A frame is a batch of messages from one node to another. There are three frame formats. Every
-// node reads V1, and a node sends a later format only to peers that have announced it. Fields marked
-// "V2" or "V3" are zero after a frame of an earlier format. docs/fanout-internals.md describes the
-// formats.
+// A frame is a batch of messages from one node to another. There are four frame formats. Every node
+// reads V1, and a node sends a later format only to peers that have announced it. A field that is
+// marked with a format is zero after a frame of an earlier one. docs/fanout-internals.md describes
+// the formats.
 package wire
 
 import (
@@ -207,6 +207,7 @@ type (
 		Start      Position
 		Records    []*Record
 		ReplayOnly bool
+		Current    Term // V4: the epoch that the leader writes, or zero (R32)
 	}
 	// Live carries one committed record to an edge (R14, R17).
 	Live struct {

@@ -92,13 +92,17 @@ func samples(v wire.Version) []wire.Message {
 	if v == wire.V2 {
 		return all
 	}
-	return append(all,
+	all = append(all,
 		&wire.RepAck{Header: p, Term: term(2, "B"), Topic: "room/1", Offset: 7, Delivered: true},
 		&wire.RepAck{Header: p, Term: term(2, "B"), Topic: "room/1", Offset: 7, Acked: true},
 		&wire.Pub{Header: p, Topic: "room/1", ID: "m9", Direct: true},
 		&wire.Rep{Header: p, Term: term(2, "B"), Topic: "room/1", Prev: pos(1, "A", 6), Record: rec, AckTo: "C"},
 		&wire.Return{Header: p, Term: term(2, "B"), Tips: []wire.Tip{{Topic: "room/1", At: pos(1, "A", 7)}}, Unsure: 1, Delegated: term(1, "A")},
 	)
+	if v == wire.V3 {
+		return all
+	}
+	return append(all, &wire.SubOK{Header: p, Term: term(3, "C"), Topic: "room/1", Answer: wire.Fresh, Start: pos(1, "A", 6), Current: term(2, "B")})
 }
 
 func eachVersion(t *testing.T, fn func(t *testing.T, v wire.Version)) {
@@ -148,7 +152,10 @@ func testGoldenFrames(t *testing.T, v wire.Version) {
 		fmt.Fprintf(&b, "%T %s\n", m, hex.EncodeToString(wire.Encode(v, []wire.Message{m})[0]))
 	}
 	fmt.Fprintf(&b, "all %s\n", hex.EncodeToString(wire.Encode(v, samples(v))[0]))
-	file := map[wire.Version]string{wire.V1: "testdata/frames.txt", wire.V2: "testdata/frames-v2.txt", wire.V3: "testdata/frames-v3.txt"}[v]
+	file := fmt.Sprintf("testdata/frames-v%d.txt", v)
+	if v == wire.V1 {
+		file = "testdata/frames.txt"
+	}
 	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(b.String()), 0o644))
 	}

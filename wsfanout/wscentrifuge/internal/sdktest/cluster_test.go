@@ -48,7 +48,6 @@ func newCluster(t *testing.T, tokens *centrifugojwt.Verifier) *cluster {
 	var endpoint wscentrifuge.Config
 	if tokens != nil {
 		endpoint = tokens.Endpoint()
-		endpoint.Resubscribe = []string{"go", "app"}
 	}
 	c.mux.HandleFunc("/connection/websocket", func(w http.ResponseWriter, r *http.Request) {
 		endpoint.Handler(c.node(0).Hub).ServeHTTP(w, r)

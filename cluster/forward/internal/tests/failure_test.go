@@ -56,6 +56,18 @@ func TestJoiningNodeLosesNoSession(t *testing.T) {
 	})
 }
 
+// A load balancer without health checks uses a node as soon as its port is open.
+func TestSessionThatBeginsOnAJoiningNode(t *testing.T) {
+	simulate(t, func(t *testing.T, g *rig) {
+		g.links.Delay(5*time.Millisecond, 20*time.Millisecond)
+		d := g.launch("d", "test")
+		for _, via := range []*node{d, g.a, g.b, g.c} {
+			res := g.get(via, d)
+			require.Equal(t, "d", textOf(res), res.Header.Get("Error"))
+		}
+	})
+}
+
 func TestCrashDuringARequest(t *testing.T) {
 	simulate(t, func(t *testing.T, g *rig) {
 		g.handle = func(n *node, _ http.ResponseWriter, _ *http.Request) { g.kill(n) }

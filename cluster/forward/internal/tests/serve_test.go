@@ -43,6 +43,18 @@ func TestRequestRunsOnTheNamedNode(t *testing.T) {
 	})
 }
 
+// http.NewRequest leaves ContentLength at 0 if it cannot tell the length of the body.
+func TestOwnRequestWithABodyOfUnknownLength(t *testing.T) {
+	simulate(t, func(t *testing.T, g *rig) {
+		g.handle = func(_ *node, w http.ResponseWriter, r *http.Request) { w.Write(must(io.ReadAll(r.Body))) }
+		for _, to := range []*node{g.a, g.b} {
+			w, body := httptest.NewRecorder(), io.MultiReader(strings.NewReader("command"))
+			require.NoError(t, g.a.forwarder.Serve(w, g.request(g.a, to.ID(), body), to.ID()))
+			require.Equal(t, "command", w.Body.String(), to.host)
+		}
+	})
+}
+
 func TestTrailersReachAClientOfHTTP2(t *testing.T) {
 	simulate(t, func(t *testing.T, g *rig) {
 		g.transport.Protocols = new(http.Protocols)

@@ -42,7 +42,8 @@ type Forwarder struct {
 	client  linkhttp.Client
 	life    lifecycle.Life
 	running atomic.Bool
-	peers   sync.Map // the peerState by node ID
+	joining atomic.Bool // nines.Run has the part, and the node may not have met its peers
+	peers   sync.Map    // the peerState by node ID
 
 	limit, outgoing, incoming atomic.Int64
 	served, noNode, rejected  atomic.Uint64
@@ -83,7 +84,8 @@ func validate(node *cluster.Node, name string, handler http.Handler) error {
 
 // Serve runs the handler for r on the node whose ID is nodeID, which may be this one, and writes the
 // response to w. On another node, the handler sees the client's address, host, headers, path values
-// and TLS state, but not the values in the request's context.
+// and TLS state, but not the values in the request's context. On a node that is starting, Serve
+// first waits up to 10 s for it to contact its peers.
 //
 // If Serve returns an error, that error wraps [ErrNoNode]. The request has then not run, nothing has
 // been written, and r.Body can still be read whole. The caller responds, or tries another node.
@@ -99,6 +101,7 @@ func validate(node *cluster.Node, name string, handler http.Handler) error {
 //   - 400 or 413 if the body cannot be read, and 501 for a CONNECT request to another node.
 func (f *Forwarder) Serve(w http.ResponseWriter, r *http.Request, nodeID string) error {
 	if nodeID == f.node.ID() {
+		f.awaitJoin(r.Context())
 		f.serveHere(w, r)
 		return nil
 	}

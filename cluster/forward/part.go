@@ -32,6 +32,7 @@ func (*part) Role() string { return "forwarder" }
 func (p *part) Handler() http.Handler { return http.HandlerFunc(p.Forwarder().serveHere) }
 
 func (p *part) NewServer(handler http.Handler) (*http.Server, net.Listener) {
+	p.joining.Store(true) // Run may begin after the first request.
 	receive := func(w http.ResponseWriter, r *http.Request, from linkhttp.Sender) {
 		p.Forwarder().receive(w, r, from, handler)
 	}

@@ -6,9 +6,26 @@ import (
 	"net"
 	"net/http"
 
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/internal/linkhttp"
 )
+
+// awaitJoin waits until a starting node has contacted its peers. Before that, its ID can change, and
+// they would return ErrNoNode for a session that the handler begins.
+func (f *Forwarder) awaitJoin(ctx context.Context) {
+	if !f.joining.Load() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	for f.node.Alive() == nil {
+		if backoff.Sleep(ctx, reachInterval) != nil {
+			return
+		}
+	}
+	f.joining.Store(false)
+}
 
 // serveHere calls the program's handler for a request of this node or another one.
 func (f *Forwarder) serveHere(w http.ResponseWriter, r *http.Request) {

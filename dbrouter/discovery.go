@@ -58,9 +58,10 @@ type discovery struct {
 
 const (
 	// discoveryInterval is the time between probes of a candidate. slowDiscoveryInterval replaces
-	// it during a conflict and after ten minutes.
+	// it during a conflict and after longOutage, when an automatic failover is no longer likely.
 	discoveryInterval     = 20 * time.Millisecond
 	slowDiscoveryInterval = 200 * time.Millisecond
+	longOutage            = 10 * time.Minute
 
 	// redialInterval is the time between new connections to a master that responds but is
 	// read-only, if its data source has one host and DNS shows no change.
@@ -254,7 +255,7 @@ func (r *Router) discoverMaster(d *discovery) {
 				start(redialed)
 			}
 			interval := discoveryInterval
-			if conflict || time.Since(d.since) > 10*time.Minute {
+			if conflict || time.Since(d.since) > longOutage {
 				interval = slowDiscoveryInterval
 			}
 			timer.Reset(interval)

@@ -70,7 +70,8 @@ func (h *Hub) detectUnlinked(ctx context.Context) {
 // leaveBus saves the other hubs the wait for this one's failure. It does nothing at a hard stop.
 func (ps *peers) leaveBus(ctx context.Context) {
 	if b := ps.bus; b != nil {
-		ctx, cancel := context.WithTimeout(ctx, ps.timeouts.drain/5)
+		limit := ps.timeouts.drain / 5 // A broker that is down must add little to the shutdown.
+		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		b.Leave(ctx)
 	}

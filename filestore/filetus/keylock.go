@@ -25,6 +25,10 @@ import (
 const (
 	locksFolder = "keys.locks/"
 	lockLease   = 30 * time.Second
+	// lockTrust is how long a holder relies on its ticket. The rest of the lease lets its writes end.
+	lockTrust = lockLease * 2 / 3
+	// lockRenewal is short enough that several renewals in a row may fail.
+	lockRenewal = lockLease / 10
 )
 
 // The changes of a key. Nodes that make the same change for the same upload share the lock, so that
@@ -98,7 +102,7 @@ func (l *keyLock) try(ctx context.Context) (free bool, err error) {
 // hold renews the ticket, which was written after since, while it calls fn. If that fails, the
 // context of fn ends well before the ticket expires.
 func (l *keyLock) hold(ctx context.Context, since time.Time, fn func(context.Context) error) error {
-	trusted := lockLease*2/3 + l.slack
+	trusted := lockTrust + l.slack
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	expiry := time.AfterFunc(trusted-time.Since(since), cancel)
@@ -112,7 +116,7 @@ func (l *keyLock) hold(ctx context.Context, since time.Time, fn func(context.Con
 			select {
 			case <-done:
 				return
-			case <-time.After(lockLease/10 + l.slack):
+			case <-time.After(lockRenewal + l.slack):
 			}
 			began := time.Now()
 			if _, err := l.store.WriteFile(ctx, l.ticket, []byte(strconv.Itoa(n)), nil); err == nil {

@@ -174,8 +174,9 @@ func (b *Broker) lost(ctx context.Context, info *jetstream.StreamInfo, m storedM
 
 // renew gives the store a new ID. Processes that do so in the same minute choose the same one.
 func (b *Broker) renew(ctx context.Context, c jetstream.StreamConfig) error {
+	const idBytes = 11 // In hex, the ID is then as long as the NUID of a new stream.
 	sum := sha256.Sum256(fmt.Append(nil, storeOf(&c), time.Now().Unix()/60))
-	s, err := b.js.UpdateStream(ctx, withStore(c, hex.EncodeToString(sum[:11])))
+	s, err := b.js.UpdateStream(ctx, withStore(c, hex.EncodeToString(sum[:idBytes])))
 	if err != nil {
 		return fmt.Errorf("the stream has lost messages, and its subject cannot be changed: %w", err)
 	}

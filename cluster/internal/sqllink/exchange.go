@@ -123,7 +123,7 @@ func (x *exchanger) end(err error) {
 	e.mu.Lock()
 	took := now.Sub(e.busySince)
 	if e.err = err; err == nil {
-		e.busySince = (time.Time{})
+		e.busySince = time.Time{}
 		if took > e.cfg.StallAfter {
 			e.stallEnd = now
 			e.signalLocked()

@@ -145,7 +145,7 @@ func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 // spaced IDs.
 func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int64) error {
 	rows := w.keys
-	w.keys = (keyedRows{})
+	w.keys = keyedRows{}
 	if len(rows.seen) > 0 {
 		return w.writeKeyed(ctx, query, args, rows.jobs)
 	}

@@ -16,6 +16,10 @@ const (
 	MaxEventID = 4096
 	// maxQueryTopics is the most topics that every release accepts in the query form.
 	maxQueryTopics = 16
+	// queryEpochs is how many seen epochs the topics share in the query form, where each is long.
+	queryEpochs = 4
+	// shortMessageID is the length of the message IDs that are given up last. It fits a UUID.
+	shortMessageID = 64
 	// maxEventTopics is the most topics that ParseEventID accepts.
 	maxEventTopics = 4096
 	packedPrefix   = "2."
@@ -70,7 +74,7 @@ func (id EventID) String() string {
 		return text
 	}
 	b, complete := id.pack(true, MaxText)
-	for _, maxLast := range []int{MaxText, 64, 0} {
+	for _, maxLast := range []int{MaxText, shortMessageID, 0} {
 		if !complete {
 			b, complete = id.pack(false, maxLast)
 		}
@@ -88,7 +92,7 @@ func (id EventID) query() (text string, ok bool) {
 			return "", false
 		}
 		c := t.Cursor
-		c.Seen = c.Seen[:min(len(c.Seen), max(1, 4/len(id.Topics)))]
+		c.Seen = c.Seen[:min(len(c.Seen), max(1, queryEpochs/len(id.Topics)))]
 		if pair := queryEscape(t.Name) + "=" + queryEscape(c.String()); t.ByServer {
 			server = append(server, pair)
 		} else {

@@ -15,8 +15,12 @@ const (
 	maxMarks = 16
 	// recordOverhead is added to the ID and data of a record when a topic's limit is checked.
 	recordOverhead = 96
-	// recordHeader is the stored size, arrival time, kind and ID length of a record.
-	recordHeader = 4 + 8 + 1 + 2
+	// A stored record begins with its size, arrival time, kind and ID length. These are the offsets
+	// of the last three, and the length of that header.
+	arrivedAt    = 4
+	kindAt       = arrivedAt + 8
+	idLengthAt   = kindAt + 1
+	recordHeader = idLengthAt + 2
 	// maxChunkSize bounds a chunk that holds more than one record.
 	maxChunkSize = 16 << 10
 )
@@ -107,14 +111,14 @@ func (l *topicLog) marks(buf []Position) []Position {
 
 // recordInfo returns the stored size and the arrival time of the record at the start of b.
 func recordInfo(b []byte) (size int, arrived time.Duration) {
-	return int(binary.LittleEndian.Uint32(b)), time.Duration(binary.LittleEndian.Uint64(b[4:]))
+	return int(binary.LittleEndian.Uint32(b)), time.Duration(binary.LittleEndian.Uint64(b[arrivedAt:]))
 }
 
 // read returns the record at the start of b.
 func (l *topicLog) read(b []byte, at Position) Record {
 	size, _ := recordInfo(b)
-	data := recordHeader + int(binary.LittleEndian.Uint16(b[13:]))
-	r := Record{Position: at, Kind: wire.Kind(b[12]), ID: wire.Borrow(b[recordHeader:data]), Keep: l.keep}
+	data := recordHeader + int(binary.LittleEndian.Uint16(b[idLengthAt:]))
+	r := Record{Position: at, Kind: wire.Kind(b[kindAt]), ID: wire.Borrow(b[recordHeader:data]), Keep: l.keep}
 	if data < size {
 		r.Data = b[data:size:size]
 	}

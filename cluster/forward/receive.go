@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/inflight"
@@ -12,14 +13,14 @@ import (
 )
 
 // awaitJoin waits until a starting node has contacted its peers. Before that, its ID can change, and
-// they would return ErrNoNode for a session that the handler begins.
+// they would return ErrNoNode for a session that the handler begins. If the node cannot join, only
+// its first requests wait.
 func (f *Forwarder) awaitJoin(ctx context.Context) {
 	if !f.joining.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
-	defer cancel()
-	for f.node.Alive() == nil {
+	began := time.Now()
+	for f.joining.Load() && f.node.Alive() == nil && time.Since(began) < reachTimeout {
 		if backoff.Sleep(ctx, reachInterval) != nil {
 			return
 		}

@@ -42,6 +42,10 @@ func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) erro
 		return errLimit
 	}
 	defer f.outgoing.Add(-1)
+	if formIsConsumed(r) {
+		r = withEncodedForm(r)
+		defer r.Body.Close()
+	}
 	prepared := f.client.Prepare(w, withServerLength(r))
 	if prepared == nil {
 		return nil
@@ -51,17 +55,6 @@ func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) erro
 		r.Body = prepared.Body // Prepare may have read the original.
 	}
 	return err
-}
-
-// withServerLength returns r with the ContentLength that a server would report. In a request from
-// http.NewRequest, 0 with a body means that the length is unknown.
-func withServerLength(r *http.Request) *http.Request {
-	if r.RequestURI != "" || r.ContentLength != 0 || r.Body == nil || r.Body == http.NoBody {
-		return r
-	}
-	copied := *r
-	copied.ContentLength = -1
-	return &copied
 }
 
 func (f *Forwarder) deliver(w http.ResponseWriter, r *http.Request, id string) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"mime/multipart"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -52,6 +53,47 @@ func TestOwnRequestWithABodyOfUnknownLength(t *testing.T) {
 			require.NoError(t, g.a.forwarder.Serve(w, g.request(g.a, to.ID(), body), to.ID()))
 			require.Equal(t, "command", w.Body.String(), to.host)
 		}
+	})
+}
+
+// Middleware such as a CSRF check parses the form, which consumes the body.
+func TestFormThatWasParsedBeforeServe(t *testing.T) {
+	var upload strings.Builder
+	parts := multipart.NewWriter(&upload)
+	parts.WriteField("text", "a & b")
+	io.WriteString(must(parts.CreateFormFile("file", "notes.txt")), strings.Repeat("x", 1<<20))
+	parts.Close()
+	const plain = "application/x-www-form-urlencoded"
+
+	simulate(t, func(t *testing.T, g *rig) {
+		parsed := func(contentType, body string) *http.Request {
+			r := httptest.NewRequest("POST", "/?q=1", strings.NewReader(body))
+			r.Header.Set("Content-Type", contentType)
+			r.FormValue("token")
+			return r
+		}
+		serve := func(r *http.Request) string {
+			w := httptest.NewRecorder()
+			require.NoError(t, g.a.forwarder.Serve(w, r, g.b.ID()))
+			return w.Body.String()
+		}
+		g.handle = func(_ *node, w http.ResponseWriter, r *http.Request) {
+			if _, file, err := r.FormFile("file"); err == nil {
+				fmt.Fprintln(w, file.Filename, file.Size)
+			}
+			fmt.Fprint(w, r.Form)
+		}
+		require.Equal(t, "map[q:[1] text:[a & b]]", serve(parsed(plain, "text=a+%26+b")))
+
+		r, without := parsed(parts.FormDataContentType(), upload.String()), g.start("d", "other")
+		require.ErrorIs(t, g.a.forwarder.Serve(httptest.NewRecorder(), r, without.ID()), forward.ErrNoNode)
+		require.Equal(t, "notes.txt 1048576\nmap[q:[1] text:[a & b]]", serve(r))
+
+		const signed = "z=%20&a=1"
+		g.handle = func(_ *node, w http.ResponseWriter, r *http.Request) { w.Write(must(io.ReadAll(r.Body))) }
+		r = parsed(plain, signed)
+		r.Body = io.NopCloser(strings.NewReader(signed))
+		require.Equal(t, signed, serve(r), "a body that was put back arrives unchanged")
 	})
 }
 

@@ -66,18 +66,19 @@ func TestStartTogether(t *testing.T) {
 	}), "the user exists")
 }
 
-func TestEndCancelsJobsAndCutsSockets(t *testing.T) {
+func TestEndFinishesJobsAndCutsSockets(t *testing.T) {
 	t.Parallel()
 	var socket *websocket.Conn
 	var ended time.Time
+	var working, finished atomic.Bool
 	t.Cleanup(func() {
 		socket.CloseNow()
+		require.True(t, finished.Load(), "the job was canceled")
 		t.Logf("the nodes stopped in %v", time.Since(ended))
 		if timing.Long() {
 			require.Less(t, time.Since(ended), 3*time.Second)
 		}
 	})
-	var working atomic.Bool
 	c := hatest.Start(t, 2, func(_ context.Context, app *ha.App) (http.Handler, error) {
 		hub := must(app.Hub(&wsfanout.Config{
 			Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{User: "ann"}, nil },
@@ -85,8 +86,9 @@ func TestEndCancelsJobsAndCutsSockets(t *testing.T) {
 		stretch.Timeouts(hub)
 		return hub, jobs.AddWorker(must(app.Jobs(nil)), func(ctx context.Context, _ *jobs.Job[step]) error {
 			working.Store(true)
-			<-ctx.Done()
-			return ctx.Err()
+			time.Sleep(1500 * time.Millisecond) // outlasts the sockets of both nodes
+			finished.Store(ctx.Err() == nil)
+			return nil
 		}, nil)
 	}, nil)
 	socket, _, err := websocket.Dial(timing.Context(t), c.Nodes[0].URL, nil)

@@ -183,6 +183,16 @@ func TestWorkersAreNotWebNodes(t *testing.T) {
 	expect(t, 0, "drain", "node2")
 }
 
+// Scripts select rows by a node's name, and columns by their heading.
+func TestTableInAPipeKeepsItsFormat(t *testing.T) {
+	start(t, "web")
+	const table = `NAME +ADDRESS +STATE +LEADER +VERSION +CONFIG +SOCKETS +UPTIME +REASON\n(web +\S+ +alive .*\n){2}$`
+	for _, command := range []string{"status", "nodes"} {
+		_, out := run(t, command)
+		require.Regexp(t, table, out)
+	}
+}
+
 func TestDrainNeedsOneNode(t *testing.T) {
 	c := start(t, "web")
 	id := c.Nodes[1].App().Node().ID()

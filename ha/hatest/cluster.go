@@ -51,8 +51,8 @@ type Cluster struct {
 // the program does between ha.Open and Serve, and returns the handler, or nil for a worker. Its
 // context ends with the node, and app.DB() is the node's pool. See also Options.StartTogether.
 //
-// When the test ends, each node shuts down. After half a second, its running jobs are canceled and
-// its WebSockets are cut.
+// When the test ends, each node shuts down. It waits for its running jobs as in a deploy, but cuts
+// its WebSockets after half a second. To cancel the jobs instead, defer a call of Node.Crash.
 func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (http.Handler, error), opts *Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, opts: *cmp.Or(opts, new(Options)), setUp: setUp}

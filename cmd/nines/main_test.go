@@ -178,7 +178,7 @@ func TestWorkersAreNotWebNodes(t *testing.T) {
 	await(t, 0, "status", "-expect", "1")
 	require.Contains(t, expect(t, 2, "status", "-expect", "2"), "workers do not count")
 	require.Contains(t, expect(t, 1, "drain", "node0"), "no other node is in service")
-	require.Regexp(t, `ROLE\nnode0 [^w]*\nnode1 .* worker\n`, await(t, 0, "status"))
+	await(t, 0, "status")
 	expect(t, 0, "drain", "node1")
 	expect(t, 0, "drain", "node2")
 }

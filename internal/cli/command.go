@@ -36,6 +36,8 @@ type Program struct {
 	// Legacy keeps the flags, output and exit statuses that the chat has released. Other programs
 	// escape all control characters, check URLs and node names more strictly, and have more -json flags.
 	Legacy bool
+
+	interactive bool // the standard output is a terminal
 }
 
 // A Command is a word of the command line. It has a function, subcommands or both.
@@ -47,6 +49,8 @@ type Command struct {
 
 // Main runs the command that the process's arguments name, and exits with its status.
 func (p *Program) Main(commands []Command) {
+	stdout, err := os.Stdout.Stat()
+	p.interactive = err == nil && stdout.Mode()&os.ModeCharDevice != 0
 	os.Exit(p.dispatch(context.Background(), p.Name, Command{Sub: commands}, os.Args[1:]))
 }
 

@@ -123,8 +123,10 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 	return code
 }
 
-// nodeRows is a table of the servers, its head first.
+// nodeRows is a table of the servers, its head first. Scripts depend on its columns and plain
+// names, so only a terminal gets the more readable form.
 func (p *Program) nodeRows(doc console.Status) [][]any {
+	fixed := p.Legacy || !p.interactive
 	rows := [][]any{{"NAME", "ADDRESS", "STATE", "LEADER", "VERSION", "CONFIG", "SOCKETS", "UPTIME", "REASON"}}
 	for _, n := range doc.Nodes {
 		var election struct{ State struct{ Leading bool } }
@@ -144,12 +146,12 @@ func (p *Program) nodeRows(doc console.Status) [][]any {
 			uptime = time.Since(n.Started).Round(time.Second).String()
 		}
 		name := n.Name
-		if !p.Legacy {
+		if !fixed {
 			name = p.label(doc, n)
 		}
 		rows = append(rows, []any{name, n.Addr, n.State, leads, n.Version, hash, conns, uptime, problems(n)})
 	}
-	if p.Legacy {
+	if fixed {
 		return rows
 	}
 	return withoutEmptyColumns(withRoles(rows, doc.Nodes))

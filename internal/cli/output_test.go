@@ -5,10 +5,20 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster/console"
 )
 
 func TestTableKeepsEachRowOnOneLine(t *testing.T) {
 	var out strings.Builder
 	PrintTable(&out, [][]any{{"NAME", "REASON", "N"}, {"node1", "first\r\n\n\tsecond\tpart\x1b[2J\f\n", 1}})
 	require.Equal(t, "NAME   REASON                  N\nnode1  first; second part [2J  1\n", out.String())
+}
+
+func TestNodesOnATerminal(t *testing.T) {
+	p := Program{interactive: true}
+	rows := p.nodeRows(console.Status{Nodes: []console.NodeStatus{
+		{ID: "00001", Name: "a", State: "alive"}, {ID: "00002", Name: "a", State: "alive", Worker: true},
+	}})
+	require.Equal(t, [][]any{{"NAME", "STATE", "ROLE"}, {"a#0001", "alive", ""}, {"a#0002", "alive", "worker"}}, rows)
 }

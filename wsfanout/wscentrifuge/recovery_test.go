@@ -193,3 +193,36 @@ func TestOneReconnectRenewsAllEpochs(t *testing.T) {
 		})
 	}
 }
+
+// The epochs of one side are discarded when a network partition heals. If nothing was published
+// meanwhile, the clients of both sides must still recover.
+func TestQuietTopicsRecoverAfterAPartition(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		net := wsfanouttest.NewNetwork()
+		defer net.Close()
+		var topics []string
+		subscribe := func(ctx context.Context, c *wsfanout.Conn) error { return c.Subscribe(ctx, topics...) }
+		a, b := net.Join("a"), net.Join("b")
+		nodes := startAll(t, wsfanout.Config{Transport: a, OnConnect: subscribe}, wsfanout.Config{Transport: b, OnConnect: subscribe})
+		wsfanouttest.Settled(t, nodes[0].Server.Server, nodes[1].Server.Server)
+		for i := range 10 {
+			topics = append(topics, fmt.Sprint("room/", i))
+			nodes[0].publish(t, topics[i], 0, 0)
+		}
+		net.Cut(a, b)
+		time.Sleep(5 * time.Second)
+		var sides []map[string]*protocol.SubscribeResult
+		for _, n := range nodes {
+			sides = append(sides, n.dial(t).call(`"connect":{"token":"ann"}`).Connect.Subs)
+		}
+		net.Heal(a, b)
+		time.Sleep(5 * time.Second)
+		for _, topic := range topics {
+			nodes[0].publish(t, topic, 1, 1)
+			for _, subs := range sides {
+				result := nodes[0].dial(t).call(reconnect, topic, subs[topic].Epoch, subs[topic].Offset).Connect.Subs[topic]
+				require.Equal(t, []string{"1"}, dataOf(result.Publications), topic)
+			}
+		}
+	})
+}

@@ -20,7 +20,7 @@ import (
 // Cursor returns the cursor of a subscriber that has received everything up to and including p.
 // Clients and [Hub.Subscribe] continue from it. It is empty if p is no position of a topic.
 func (p Position) Cursor() string {
-	epoch, err := cursor.ParseTerm(p.Epoch)
+	epoch, err := cursor.ParseTerm(cursor.EpochAt(p.Epoch, p.Offset))
 	if err != nil || epoch.IsZero() {
 		return ""
 	}

@@ -17,8 +17,8 @@ import (
 // its own subscriptions again. Any other is interrupted, and the SDK subscribes again from its
 // position. The result of a recovery waits for the first recovered message, and names its epoch.
 //
-// Some SDKs renew a subscription by the server only by reconnecting. They are given the epoch that
-// the leader writes, even if the topic has no message of it yet, so one reconnect serves all topics.
+// Some SDKs renew a subscription by the server only by reconnecting. If a topic's epoch is about to
+// change, they get a cursor.Span of both epochs, so that one reconnect serves all their topics.
 //
 // The states of a channel, in their usual order:
 type channelState uint8
@@ -48,7 +48,7 @@ type channel struct {
 	pos      frame.Position            // the client's position, once it has the result
 	result   *protocol.SubscribeResult // nil once the client has it
 	until    uint64                    // the offset at which replaying ends
-	current  string                    // the epoch that may stand for those of the records up to until
+	span     string                    // from the hub's response; it may become pos.Epoch
 	missed   bool                      // a record or join has passed while the result was withheld
 	answered chan struct{}             // closed when the request is settled; nil after that
 }
@@ -63,7 +63,7 @@ func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
 	c.state, c.ref, c.missed, c.answered = requested, s.newRefLocked(), false, make(chan struct{})
 	s.channels[c.name] = c
 	var at cursor.Cursor
-	if epoch, err := cursor.ParseTerm(from.Epoch); err == nil && !epoch.IsZero() {
+	if epoch, err := cursor.ParseTerm(cursor.EpochAt(from.Epoch, from.Offset)); err == nil && !epoch.IsZero() {
 		at.Pos = cursor.Position{Epoch: epoch, Offset: from.Offset}
 		at.Seen = []cursor.Position{at.Pos}
 	}
@@ -138,7 +138,6 @@ func (c *channel) unsubscribed(code uint32, reason string) *protocol.Reply {
 }
 
 func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
-	c.current, c.until = ev.Current, ev.Offset+uint64(ev.N)
 	if c.result == nil { // The session has asked again for the records that it has missed.
 		c.settle()
 		c.state = live
@@ -147,7 +146,8 @@ func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
 		}
 		return nil
 	}
-	c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
+	c.pos, c.until = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}, ev.Offset+uint64(ev.N)
+	c.span = ev.Span
 	c.result.Recovered = ev.Kind == frame.Resumed
 	if ev.N > 0 && ev.Kind != frame.Fresh {
 		c.state = replaying
@@ -164,7 +164,6 @@ func (s *session) replayLocked(c *channel, ev *event) *sock.Frame {
 	case ev.Type == frame.Gap:
 		c.result.Recovered = false
 		if ev.N == 0 { // The log has changed, so the announced records may not come.
-			c.current = ""
 			return s.announceLocked(c)
 		}
 	case ev.Type == frame.Message && c.result.Recovered:
@@ -185,8 +184,8 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 		delete(s.channels, c.name)
 		return s.encoding.frame(failure(c.id, errorUnrecoverable, "unrecoverable position"))
 	}
-	if c.id == 0 && !takesNewEpoch[s.hello.Name] && c.current != "" && c.pos.Offset <= c.until {
-		c.pos.Epoch = c.current
+	if c.id == 0 && !takesNewEpoch[s.hello.Name] && c.precedesNewEpoch() {
+		c.pos.Epoch = c.span
 	}
 	result.Epoch, result.Offset = c.pos.Epoch, c.pos.Offset-uint64(len(result.Publications))
 	if !s.connected {
@@ -202,6 +201,11 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 	return s.encoding.frame(c.subscribed(result.Offset))
 }
 
+// precedesNewEpoch reports whether the client's position is in the first epoch of c.span.
+func (c *channel) precedesNewEpoch() bool {
+	return cursor.EpochAt(c.span, 0) == c.pos.Epoch && cursor.EpochAt(c.span, c.pos.Offset) == c.pos.Epoch
+}
+
 func (c *channel) subscribed(offset uint64) *protocol.Reply {
 	return push(&protocol.Push{Channel: c.name, Subscribe: &protocol.Subscribe{
 		Recoverable: true, Positioned: true, Epoch: c.pos.Epoch, Offset: offset,
@@ -211,14 +215,9 @@ func (c *channel) subscribed(offset uint64) *protocol.Reply {
 // takesNewEpoch names the SDKs that heed a second subscribe push. Those for Go and Python ignore it.
 var takesNewEpoch = map[string]bool{"js": true, "dart": true, "swift": true, "java": true}
 
-// inEpoch reports whether the epoch that the client knows also serves for a message's position.
-func (c *channel) inEpoch(ev *event) bool {
-	return ev.Epoch == c.pos.Epoch || c.pos.Epoch == c.current && ev.Offset <= c.until
-}
-
 func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 	switch {
-	case ev.Type == frame.Message && c.inEpoch(ev):
+	case ev.Type == frame.Message && (ev.Epoch == c.pos.Epoch || ev.Epoch == cursor.EpochAt(c.pos.Epoch, ev.Offset)):
 		c.pos.Offset = ev.Offset
 		return ev.push(s.encoding)
 	case ev.Type == frame.Message && c.id == 0 && takesNewEpoch[s.hello.Name]:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/centrifugal/protocol"
 
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/gateway"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
@@ -147,7 +148,8 @@ func (r request) history() {
 	}
 	var since frame.Position
 	if h.Since != nil && (h.Since.Offset != 0 || h.Since.Epoch != "") {
-		if since = (frame.Position{Epoch: h.Since.Epoch, Offset: h.Since.Offset}); since.Epoch == "" {
+		since = frame.Position{Epoch: cursor.EpochAt(h.Since.Epoch, h.Since.Offset), Offset: h.Since.Offset}
+		if since.Epoch == "" {
 			since.Epoch = end.Epoch
 		}
 	}

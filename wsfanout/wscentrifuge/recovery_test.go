@@ -189,6 +189,13 @@ func TestOneReconnectRenewsAllEpochs(t *testing.T) {
 				result := c.call(reconnect, topic, at.Epoch, at.Offset+uint64(seen)).Connect.Subs[topic]
 				require.Equal(t, []string{fmt.Sprint(seen + 1)}, dataOf(result.Publications))
 				c.receive(seen+2, missed+1)
+
+				since := wsfanout.Position{Epoch: at.Epoch, Offset: at.Offset + uint64(seen)}
+				reply := c.call(`"history":{"channel":%q,"limit":9,"since":{"epoch":%q,"offset":%d}}`, topic, since.Epoch, since.Offset)
+				require.Len(t, reply.History.GetPublications(), missed+1-seen)
+				page, err := n.Hub.History(t.Context(), topic, &wsfanout.HistoryOptions{After: since})
+				require.NoError(t, err)
+				require.False(t, page.Gap)
 			}
 		})
 	}

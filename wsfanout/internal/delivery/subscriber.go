@@ -161,7 +161,7 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 	}
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
 	if c.Translated {
-		f.Current = a.Current.String()
+		f.Span = spanOf(a)
 	}
 	if a.Kind != home.Gapped {
 		s.pos = a.Start
@@ -202,6 +202,21 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 	}
 	d.sendRecordsLocked(s, a.Records)
 	s.replay = s.state != stateLive
+}
+
+// spanOf returns the cursor.Span from an answer's last earlier epoch to the one that the leader
+// writes, or "" if there is none.
+func spanOf(a *home.Answer) string {
+	if a.Current.IsZero() || a.Start.Epoch == a.Current {
+		return ""
+	}
+	last := a.Start
+	for _, r := range a.Records {
+		if r.Epoch != a.Current {
+			last = r.Position
+		}
+	}
+	return cursor.Span(last, a.Current)
 }
 
 // deliverLocked delivers an event to one subscriber.

@@ -166,9 +166,8 @@ type Server struct {
 	Gap    bool   `json:"gap,omitempty"`    // done of history
 	Exact  string `json:"exact,omitempty"`  // see WithExact
 
-	// Current is set only in a subscribed frame for a gateway. It is the epoch that the topic's
-	// leader writes, which may stand for that of the start and of the N records that follow.
-	Current string `json:"current,omitempty"`
+	// Span is set only in a subscribed frame for a gateway. See cursor.Span.
+	Span string `json:"span,omitempty"`
 }
 
 // Client is any frame of a client.

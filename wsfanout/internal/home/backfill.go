@@ -327,7 +327,7 @@ func (p *partition) serveHeldSubs() {
 	}
 	var wait, ready []heldSub
 	for _, h := range p.leader.held {
-		_, v := p.copy.matchCursor(h.sub.Topic, h.sub.Cursor.Pos)
+		_, v := p.copy.match(h.sub.Topic, h.sub.Cursor.Pos, (*topicLog).committed)
 		if p.copy.topicIncomplete(h.sub.Topic) && v == trimmed && h.deadline > p.node.now {
 			wait = append(wait, h)
 		} else {

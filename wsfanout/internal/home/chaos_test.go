@@ -422,19 +422,6 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-func TestResumingUnderALaterEpoch(t *testing.T) {
-	for name, cfg := range configs {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			cfg.laterEpochs = true
-			for seed := range uint64(seeds(1, 100)) {
-				_, err := simulate(seed+1, cfg)
-				require.NoError(t, err, "seed %d", seed+1)
-			}
-		})
-	}
-}
-
 func TestSimulationIsDeterministic(t *testing.T) {
 	cfg := configs["chaos"]
 	cfg.verbose = true

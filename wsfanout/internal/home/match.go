@@ -63,18 +63,6 @@ func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64) 
 	return Position{}, absent
 }
 
-// matchCursor is match for a client's position, which may name a later epoch than the one that
-// wrote its record (R32). If this log descends from that later epoch, it has inherited the record
-// through it, so the client has seen the same history.
-func (c *copyLog) matchCursor(topic string, p Position) (start Position, v matchResult) {
-	if l := c.topics.get(topic); l != nil && !l.neverWritten() && p.Offset >= l.startOffset {
-		if written := l.at(p.Offset); c.epochIndex(written.Epoch) < c.epochIndex(p.Epoch) {
-			p = written
-		}
-	}
-	return c.match(topic, p, (*topicLog).committed)
-}
-
 // matchesStart reports whether a client may have been given epoch e with the position before a
 // topic's first record, which is in epoch startEpoch. For that, e must lead to startEpoch by
 // verified transitions and must not precede the epoch of the forgotten record at the same offset.

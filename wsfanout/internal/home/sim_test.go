@@ -60,7 +60,6 @@ type simConfig struct {
 	verbose           bool
 	bursts            int  // the number of bursts of publishes with generated IDs
 	mixed             bool // some nodes use older frame formats
-	laterEpochs       bool // clients resume under Answer.Current where they may (R32)
 	refutable         bool // a process that was reported dead can return
 	mayLoseSingleCopy bool // an acknowledgement with one copy may be lost silently
 	mayLosePair       bool // so may one whose leader and replica both crashed
@@ -117,7 +116,6 @@ type subscriber struct {
 	reports int
 	since   time.Duration // when it got its first Answer, or -1
 	answers int
-	current home.Term     // with laterEpochs, the epoch that stands for that of cur.Pos
 	gapAt   time.Duration // the time of the latest gap report
 	newest  map[int]int   // burst → index of the last message shown
 }

@@ -20,9 +20,6 @@ func (s *sim) connect(c *subscriber) {
 	c.node, c.conn, c.last = p.id, s.nextConn, s.now
 	s.log("client %s at %s with %s", c.name, p.id, c.cur)
 	conn, cur := c.conn, c.cur.Clone()
-	if !c.current.IsZero() {
-		cur.Pos.Epoch = c.current
-	}
 	s.do(p, func() {
 		p.conns[conn] = c
 		p.n.Attach(s.now, conn, c.topic, cur)
@@ -101,9 +98,6 @@ func (s *sim) answered(c *subscriber, a *home.Answer) {
 		if c.cur.IsZero() {
 			s.fail("client %s was resumed from nothing", c.name)
 		}
-		if s.cfg.laterEpochs && a.Start != c.cur.Pos && !s.sameStart(c.topic, a.Start, c.cur.Pos) {
-			s.fail("client %s stands at %v and was resumed from %v", c.name, c.cur.Pos, a.Start)
-		}
 	}
 	if c.since < 0 {
 		c.since = s.now
@@ -112,13 +106,9 @@ func (s *sim) answered(c *subscriber, a *home.Answer) {
 	for _, r := range a.Records {
 		s.record(c, r)
 	}
-	if s.cfg.laterEpochs {
-		c.current = a.Current
-	}
 }
 
 func (s *sim) delivered(c *subscriber, d *home.Deliver) {
-	c.current = home.Term{}
 	if d.Gap != nil {
 		s.gap(c, "delivery "+d.Gap.Reason)
 		c.cur.Start(d.Gap.Start)

@@ -87,7 +87,7 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	if l != nil {
 		p.trimBeforeRead(l, &c.used)
 	}
-	at, v := c.matchCursor(m.Topic, m.Cursor.Pos)
+	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed)
 	empty := m.Cursor.IsZero()
 	if v != present && !empty && !confirmed {
 		return false

@@ -31,6 +31,9 @@ type Options struct {
 	// can reveal a race, such as two nodes that both create the first user. The setUp function must
 	// then be safe for concurrent use, and return its errors instead of calling t.Fatal.
 	StartTogether bool
+	// CancelJobs cancels the jobs that are still running when the test ends. By default, each node
+	// waits for them as in a deploy, which takes 15 s for a job that runs until it is canceled.
+	CancelJobs bool
 }
 
 // A Cluster is a set of nodes on one database. Use Start to get one.
@@ -52,7 +55,7 @@ type Cluster struct {
 // context ends with the node, and app.DB() is the node's pool. See also Options.StartTogether.
 //
 // When the test ends, each node shuts down. It waits for its running jobs as in a deploy, but cuts
-// its WebSockets after half a second. To cancel the jobs instead, defer a call of Node.Crash.
+// its WebSockets after half a second. See also Options.CancelJobs.
 func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (http.Handler, error), opts *Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, opts: *cmp.Or(opts, new(Options)), setUp: setUp}

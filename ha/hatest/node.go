@@ -113,13 +113,17 @@ func (n *Node) run(p *process) error {
 	return nil
 }
 
-// endGrace is how long WebSockets may delay a node's shutdown at the end of a test.
+// endGrace is how long WebSockets, and with CancelJobs also jobs, may delay a node's shutdown at the
+// end of a test.
 const endGrace = 500 * time.Millisecond
 
 // stopAtEnd stops p when the test ends, before the cleanups of setUp run.
 func (n *Node) stopAtEnd(p *process) {
 	n.cluster.t.Cleanup(func() {
 		defer time.AfterFunc(endGrace, p.cutSockets).Stop()
+		if n.cluster.opts.CancelJobs {
+			defer time.AfterFunc(endGrace, p.cancelJobs).Stop()
+		}
 		n.stop(p)
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/stretch"
+	"github.com/nines-go/nines/jobs"
 )
 
 // A process is one run of a Node. Its database, connections and log all depend on one context, so
@@ -71,6 +72,17 @@ func (p *process) serve(handler http.Handler) {
 	ended, end := context.WithCancel(context.Background())
 	p.shutDown, p.ended = shutDown, ended
 	go func() { defer end(); p.err = p.app.Run(running, cfg) }()
+}
+
+// cancelJobs ends a shutdown's wait for jobs.
+func (p *process) cancelJobs() {
+	overdue, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, part := range p.app.Parts() {
+		if runner, ok := part.(*jobs.Runner); ok && len(runner.Stats().Running) > 0 {
+			_ = runner.Shutdown(overdue) // The App's own call reports a job that does not return.
+		}
+	}
 }
 
 func (p *process) options(given *ha.Options, log io.Writer) *ha.Options {

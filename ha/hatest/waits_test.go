@@ -97,3 +97,25 @@ func TestEndFinishesJobsAndCutsSockets(t *testing.T) {
 	timing.Eventually(t, working.Load)
 	ended = time.Now()
 }
+
+func TestCancelJobs(t *testing.T) {
+	t.Parallel()
+	var working, finished atomic.Bool
+	t.Cleanup(func() { require.False(t, finished.Load()) })
+	c := hatest.Start(t, 2, func(_ context.Context, app *ha.App) (http.Handler, error) {
+		return nil, jobs.AddWorker(must(app.Jobs(nil)), func(ctx context.Context, _ *jobs.Job[step]) error {
+			working.Store(true)
+			// A deploy would wait for this job. It counts steps, so a stall of the test does not end it.
+			for range 100 {
+				time.Sleep(100 * time.Millisecond)
+				if ctx.Err() != nil {
+					return ctx.Err()
+				}
+			}
+			finished.Store(true)
+			return nil
+		}, nil)
+	}, &hatest.Options{CancelJobs: true})
+	must(must(c.Nodes[0].App().Jobs(nil)).Enqueue(t.Context(), step{}, nil))
+	timing.Eventually(t, working.Load)
+}

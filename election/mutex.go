@@ -124,7 +124,8 @@ func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, tr
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) { return m.lock(ctx, false) }
 
 // Owner returns the MutexOptions.Owner of the current holder, or "" if the mutex is free or its
-// lease has expired. The result is for diagnostics and routing: it may be outdated by the time it is returned.
+// lease has expired. The result is for diagnostics and routing: it may be outdated by the time it
+// is returned.
 func (m *Mutex) Owner(ctx context.Context) (string, error) {
 	owner, err := m.contender(clock{}).Owner(ctx)
 	if err != nil {

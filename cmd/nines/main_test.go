@@ -178,7 +178,7 @@ func TestWorkersAreNotWebNodes(t *testing.T) {
 	await(t, 0, "status", "-expect", "1")
 	require.Contains(t, expect(t, 2, "status", "-expect", "2"), "workers do not count")
 	require.Contains(t, expect(t, 1, "drain", "node0"), "no other node is in service")
-	await(t, 0, "status")
+	require.Regexp(t, `ROLE\nnode0 [^w]*\nnode1 .* worker\n`, await(t, 0, "status"))
 	expect(t, 0, "drain", "node1")
 	expect(t, 0, "drain", "node2")
 }
@@ -186,7 +186,7 @@ func TestWorkersAreNotWebNodes(t *testing.T) {
 // Scripts select rows by a node's name, and columns by their heading.
 func TestTableInAPipeKeepsItsFormat(t *testing.T) {
 	start(t, "web")
-	const table = `NAME +ADDRESS +STATE +LEADER +VERSION +CONFIG +SOCKETS +UPTIME +REASON\n(web +\S+ +alive .*\n){2}$`
+	const table = `NAME +ADDRESS +STATE +LEADER +VERSION +CONFIG +SOCKETS +UPTIME +REASON +NODE\n(web +\S+ +alive .* web[#:]\w+\n){2}$`
 	for _, command := range []string{"status", "nodes"} {
 		_, out := run(t, command)
 		require.Regexp(t, table, out)

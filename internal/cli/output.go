@@ -123,10 +123,10 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 	return code
 }
 
-// nodeRows is a table of the servers, its head first. Scripts depend on its columns and plain
-// names, so only a terminal gets the more readable form.
+// nodeRows is a table of the servers, its head first. Scripts depend on these columns and on plain
+// names, so in a pipe or a file, the marks of namesakes and workers follow in further columns.
 func (p *Program) nodeRows(doc console.Status) [][]any {
-	fixed := p.Legacy || !p.interactive
+	extra := [][]any{{"NODE", "ROLE"}}
 	rows := [][]any{{"NAME", "ADDRESS", "STATE", "LEADER", "VERSION", "CONFIG", "SOCKETS", "UPTIME", "REASON"}}
 	for _, n := range doc.Nodes {
 		var election struct{ State struct{ Leading bool } }
@@ -145,28 +145,30 @@ func (p *Program) nodeRows(doc console.Status) [][]any {
 		if n.State == "alive" && !n.Started.IsZero() {
 			uptime = time.Since(n.Started).Round(time.Second).String()
 		}
-		name := n.Name
-		if !fixed {
-			name = p.label(doc, n)
+		rows = append(rows, []any{n.Name, n.Addr, n.State, leads, n.Version, hash, conns, uptime, problems(n)})
+		var label, role string
+		if unique := p.label(doc, n); unique != n.Name {
+			label = unique
 		}
-		rows = append(rows, []any{name, n.Addr, n.State, leads, n.Version, hash, conns, uptime, problems(n)})
-	}
-	if fixed {
-		return rows
-	}
-	return withoutEmptyColumns(withRoles(rows, doc.Nodes))
-}
-
-// withRoles inserts a column that marks workers before the last one, whose texts are long.
-func withRoles(rows [][]any, nodes []console.NodeStatus) [][]any {
-	at := len(rows[0]) - 1
-	rows[0] = slices.Insert(rows[0], at, "ROLE")
-	for i, n := range nodes {
-		var role any = ""
 		if n.Worker {
 			role = "worker"
 		}
-		rows[i+1] = slices.Insert(rows[i+1], at, role)
+		extra = append(extra, []any{label, role})
+	}
+	switch {
+	case p.Legacy:
+	case p.interactive:
+		for i, row := range rows {
+			if i > 0 {
+				row[0] = p.label(doc, doc.Nodes[i-1])
+			}
+			rows[i] = slices.Insert(row, len(row)-1, extra[i][1]) // The reasons are long, so they stay last.
+		}
+		return withoutEmptyColumns(rows)
+	default:
+		for i, columns := range withoutEmptyColumns(extra) {
+			rows[i] = append(rows[i], columns...)
+		}
 	}
 	return rows
 }

@@ -291,15 +291,37 @@ func (t table) hasPosition(ctx context.Context, topic string, since int64, at ws
 // markSent records positions. The first node to record a row wins, even if a node with a lower
 // MaxMessage has set the row aside meanwhile.
 func (t table) markSent(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
-	var epochs, offsets strings.Builder
-	var args []any
+	var offsets strings.Builder
 	for _, k := range keys {
-		fmt.Fprintf(&epochs, ` WHEN %d THEN ?`, k.id)
 		fmt.Fprintf(&offsets, ` WHEN %d THEN %d`, k.id, at[k].Offset)
-		args = append(args, at[k].Epoch)
 	}
-	return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=%s, epoch=CASE id%s END, seq=CASE id%s END
-		WHERE %s AND sent_at+0<=0`, t.byID, t.now, &epochs, &offsets, hasKey(keys)), args...)
+	epoch, args := t.epochOf(keys, at)
+	return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=%s, epoch=%s, seq=CASE id%s END
+		WHERE %s AND sent_at+0<=0`, t.byID, t.now, epoch, &offsets, hasKey(keys)), args...)
+}
+
+// epochOf returns an expression for the epoch of each row, and its arguments. On PostgreSQL it has
+// none, because pgx would then keep each batch's statement prepared, at almost 1 MiB on the server.
+func (t table) epochOf(keys []rowKey, at map[rowKey]wsfanout.Position) (expression string, args []any) {
+	value := func(epoch string) string {
+		if t.dialect == dialect.Postgres {
+			return `convert_from(` + t.literal(epoch) + `,'UTF8')`
+		}
+		args = append(args, epoch)
+		return `?`
+	}
+	first := at[keys[0]].Epoch
+	var others strings.Builder
+	for _, k := range keys {
+		if at[k].Epoch != first {
+			fmt.Fprintf(&others, ` WHEN %d THEN %s`, k.id, value(at[k].Epoch))
+		}
+	}
+	expression = value(first)
+	if others.Len() > 0 {
+		expression = `CASE id` + others.String() + ` ELSE ` + expression + ` END`
+	}
+	return expression, args
 }
 
 // ids runs a query for row IDs.

@@ -225,6 +225,7 @@ func (w *writer) onAppend(t *topic, r *Result) {
 		}
 		w.single = true
 		w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies})
+		w.passTurn(t) // Each duplicate takes a request, so a batch of them would hold up other hubs.
 	default:
 		w.tailNumber, w.single = r.Entry.Number, false
 		for range r.Count {

@@ -317,7 +317,10 @@ func (e *edge) extend(start Position, records []*Record) {
 
 // answerClient outputs a client's Answer and adds it to joined. The caller removes it from waiting.
 func (e *edge) answerClient(id ClientID, c *client, a *Answer) {
-	a.Client, a.Topic, a.Current = id, e.topic, e.current
+	a.Client, a.Topic = id, e.topic
+	if e.partition.node.format >= wire.V4 { // The client may reconnect to any member (R32).
+		a.Current = e.current
+	}
 	if a.Kind == wire.GapAnswer {
 		a.From = c.cursor.Pos
 	}

@@ -81,9 +81,7 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 		return false
 	}
 	resp := &wire.SubOK{Header: p.header(), Term: m.Term, Request: m.Request, Topic: m.Topic, ReplayOnly: m.ReplayOnly}
-	if p.node.format >= wire.V4 {
-		resp.Current = c.epoch()
-	}
+	resp.Current = c.epoch()
 	if l != nil {
 		p.trimBeforeRead(l, &c.used)
 	}

@@ -39,8 +39,11 @@ function verdict() {
   if (untested || reports.some((s) => !s.ready || s.shared < s.members)) {
     return ["amber", "Sharing is not confirmed for every node", "A node has not read the probe file of another yet."];
   }
-  return reports.length === 1 ? ["green", "One node uses this store", "Sharing is tested when another node joins."]
-    : ["green", `All ${reports.length} nodes share one store`, "Each node has read a file that every other node wrote."];
+  if (reports.length === 1) return ["green", "One node uses this store", "Sharing is tested when another node joins."];
+  // Nodes with the default store of package ha exchange no probes.
+  const probed = reports.every((s) => s.shared === reports.length - 1);
+  return ["green", `All ${reports.length} nodes share one store`,
+    probed ? "Each node has read a file that every other node wrote." : "The nodes report the same store ID."];
 }
 
 /** @param {number} bytes */
@@ -54,7 +57,7 @@ function storePanel() {
     ["node", ({ id }) => nodeName(id)],
     ["store", ({ store }) => [store?.location ?? "–", store?.read_only && " ", store?.read_only && badge("read only")], "wrap"],
     hasProof() && ["store ID", ({ stats }) => el("code", { title: stats.store_id }, stats.store_id.slice(0, 8) || "unknown")],
-    hasProof() && ["shared with", ({ stats }) => `${stats.shared} of ${stats.members} peers`],
+    rows.some(({ stats }) => stats.members > 0) && ["shared with", ({ stats }) => `${stats.shared} of ${stats.members} peers`],
     rows.some(({ store }) => store?.stored_bytes || store?.unused_bytes) &&
       ["size", ({ store }) => store?.stored_bytes === undefined ? "–" : `${mib(store.stored_bytes)}, and ${mib(store.unused_bytes)} unused`],
     ["failed calls", ({ store }) => store ? count(store.failures) : "–"],

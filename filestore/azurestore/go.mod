@@ -9,7 +9,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.1
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.14.1
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/nines-go/nines v0.0.0-20261231235355-3a56101c9529
+	github.com/nines-go/nines v0.0.0-20270101000741-c0ca72081d45
 	github.com/stretchr/testify v1.12.1
 )
 

@@ -9,7 +9,7 @@ require (
 	github.com/centrifugal/protocol v0.23.1
 	github.com/coder/websocket v1.8.14
 	github.com/golang-jwt/jwt/v5 v5.4.0
-	github.com/nines-go/nines v0.0.0-20261231235355-3a56101c9529
+	github.com/nines-go/nines v0.0.0-20270101000741-c0ca72081d45
 	github.com/stretchr/testify v1.12.1
 )
 

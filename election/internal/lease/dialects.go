@@ -68,12 +68,14 @@ func (s *Store) now() string {
 
 // begin returns the statement that starts a transaction on the lease. MySQL needs no isolation
 // level, because these transactions use only locking reads, which always see the latest row.
+//
+// It leaves the access mode to the session. A read-only one could not renew what it had acquired.
 func (s *Store) begin() string {
 	switch s.Dialect {
 	case dialect.Postgres:
-		return `BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE`
+		return `BEGIN ISOLATION LEVEL READ COMMITTED`
 	case dialect.MySQL:
-		return `START TRANSACTION READ WRITE`
+		return `START TRANSACTION`
 	default:
 		return `BEGIN IMMEDIATE`
 	}

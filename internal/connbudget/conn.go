@@ -42,6 +42,7 @@ type Conn struct {
 	generation uint64
 	inLane     bool
 	takenAt    time.Time
+	retired    bool // guarded by mu; see budget.replace
 
 	used   bool  // a statement has been sent since the connection was taken
 	unsent bool  // the first statement found the connection closed
@@ -235,8 +236,16 @@ func (c *Conn) settle() {
 	}
 }
 
-// close returns the connection to the pool.
+// close returns the connection to the pool, or ends its session if it is retired.
 func (c *Conn) close() {
-	_ = c.Conn.Close()
+	mu.Lock()
+	retired := c.retired
+	mu.Unlock()
+
+	if retired {
+		Discard(c.Conn)
+	} else {
+		_ = c.Conn.Close()
+	}
 	c.budget.unref()
 }

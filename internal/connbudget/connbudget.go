@@ -4,7 +4,8 @@
 //   - Lease renewals and heartbeats share a connection that stays checked out; see Join.
 //   - Work that needs a session of its own, such as a lock or a listener, calls Reserve.
 //
-// No reservation takes the application's last connection.
+// No reservation takes the application's last connection. A reserved connection is replaced when its
+// user has lost its rights; see Pool.RetryRefused.
 //
 // # Late statements
 //

@@ -50,7 +50,8 @@ func (b *budget) keep(c *Conn, size int) bool {
 	lingers := time.Since(b.neededAt) < linger && (size == 0 || 2*(b.reserved+extra) <= size)
 	// The pool's last connection serves one statement, so that the application gets its turn.
 	awaited := b.waiting > len(b.idle) && (!c.Reused || size == 0 || b.reserved+extra < size)
-	if b.slots > 0 && len(b.idle) < maxKept && (extra <= 0 || lingers || awaited) {
+	needed := extra <= 0 || lingers || awaited
+	if needed && !c.retired && b.slots > 0 && len(b.idle) < maxKept {
 		b.idle <- c
 		return true
 	}

@@ -140,11 +140,23 @@ func hasTwo(ctx context.Context, db DB) (bool, error) {
 	return err == nil && second.Close() == nil, nil
 }
 
-// Do is like Pool.Do, with a connection from Take.
+// Do is like Pool.Do, with a connection from Take. If the server refuses fn on a connection of the
+// lane, Do calls it again; see Pool.RetryRefused.
 func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
 	c, err := s.pool.try(ctx, s.Take, fn)
-	if c != nil {
-		c.End(err)
+	if c == nil {
+		return err
+	}
+
+	refused := c.inLane && RefusesUser(err)
+	c.End(err) // The other parts need it while this one waits for the pool.
+	if !refused {
+		return err
+	}
+
+	fresh, err := s.pool.RetryRefused(ctx, err, fn)
+	if fresh != nil {
+		s.budget.replace(c, fresh)
 	}
 	return err
 }

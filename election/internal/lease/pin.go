@@ -70,6 +70,11 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 	} else if c, err = p.try(ctx, call); c == nil {
 		return err
 	}
+
+	if p.reserved && connbudget.RefusesUser(err) && c.Usable() {
+		return p.retryRefused(ctx, c, err, call)
+	}
+
 	switch {
 	case !p.Pinned:
 		c.Release()
@@ -80,6 +85,18 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 	default:
 		c.End(err)
 	}
+	return err
+}
+
+// retryRefused repeats a call that was refused on c, and keeps c unless another connection succeeds.
+func (p *Pin) retryRefused(ctx context.Context, c *connbudget.Conn, refusal error, call func(*connbudget.Conn) error) error {
+	fresh, err := p.pool.RetryRefused(ctx, refusal, call)
+	if fresh != nil {
+		c.Discard()
+		c = fresh
+	}
+
+	p.conn = c
 	return err
 }
 

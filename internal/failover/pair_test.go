@@ -156,9 +156,9 @@ func (p *pair) probes() map[string]func(ctx context.Context, key string) error {
 			}
 			return nil
 		},
-		"mutex": func(_ context.Context, key string) error {
-			// A shorter attempt would restart the time for which a free mutex is watched.
-			ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
+		"mutex": func(ctx context.Context, key string) error {
+			// One attempt is shorter than the time for which a new server is watched.
+			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 			defer cancel()
 			lock, err := must(a.Mutex(key, nil)).Lock(ctx)
 			if err != nil {

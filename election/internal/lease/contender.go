@@ -35,9 +35,7 @@ type Contender struct {
 	holder string
 	clock  func() core.Now
 
-	seen    core.Row
-	since   core.Now // when seen was first read
-	blocked bool     // a fenced transaction blocked the takeover of seen
+	watch
 }
 
 // NewContender returns a contender for the mutex called name. pool identifies the pool of db.
@@ -106,19 +104,23 @@ type HeldError struct {
 func (e *HeldError) Error() string { return e.reason }
 
 // requiredSilence returns how long the row must be seen unchanged before it may be taken, and
-// whether the lease looks valid at the wall-clock time now.
+// whether the lease looks valid at the wall-clock time now. serverAge is the result of noteServer.
 //
 // A lease counts as over without observation only if two independent measurements agree: the
 // database's clock against its own earlier reading, and this node's clock against the holder's. A
 // single clock that jumps therefore takes no mutex from a live holder.
-func (o observation) requiredSilence(now time.Time) (wait time.Duration, valid bool) {
+func (o observation) requiredSilence(now time.Time, serverAge time.Duration) (wait time.Duration, valid bool) {
 	owner, ttl := parseHolder(o.Holder)
 	end, err := strconv.ParseInt(o.LockSession, 10, 64)
 	overdue := err == nil && now.UnixMilli() > end
-	switch over := o.Holder == "" || o.expired && overdue; {
+	lapsed := o.expired && overdue
+	over := o.Holder == "" || lapsed
+	newServer := o.Server != o.Identity && serverAge < baseTTL
+
+	switch {
 	case !over:
 		return ttl, owner != "" && !o.expired && !overdue
-	case o.Server != o.Identity || o.JustRestarted:
+	case newServer || o.JustRestarted:
 		return baseTTL, false
 	}
 	return 0, false
@@ -136,31 +138,54 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 		connbudget.Measure(ctx, c.DB) // later, it would use up a part of the lease
 	}
 	c.yieldToRenewals(ctx)
-	short, cancel := context.WithTimeout(ctx, c.Timeout(baseTTL))
-	defer cancel()
+
 	now := time.Now() // before the read: a slow response must not make the lease look older
-	o, err := c.observe(short)
-	if err == nil && o.Identity == core.Standby {
-		err = errStandby
-	}
+	o, serverAge, err := c.read(ctx)
 	if err != nil {
-		c.seen = core.Row{} // an outage is no observation of silence
+		c.watch = watch{} // an outage is no observation of silence
 		return nil, err
 	}
+
 	renewed := c.seen.Identity != "" && o.Beat != c.seen.Beat
 	if o.Row != c.seen {
-		c.seen, c.since, c.blocked = o.Row, c.clock(), false
+		c.watch = sightings.resume(c.pool, c.Name, o.Row)
 	}
-	wait, valid := o.requiredSilence(now)
+
+	wait, valid := o.requiredSilence(now, serverAge)
 	// The row names this contender if the response to its COMMIT was lost.
 	mine := o.Holder == c.holder && o.Server == o.Identity && !o.JustRestarted
-	if mine || c.clock().ElapsedAsObserver(c.since) >= wait {
+	if mine || time.Since(c.since) >= wait {
 		return c.take(ctx)
 	}
-	if owner, _ := parseHolder(o.Holder); owner != "" && (valid || renewed) {
+
+	if o.Holder != "" && !valid {
+		sightings.save(c.pool, c.Name, c.watch)
+	}
+	alive := valid || renewed
+	if owner, _ := parseHolder(o.Holder); owner != "" && alive {
 		return nil, &HeldError{reason: fmt.Sprintf("held by %q", owner)}
 	}
 	return nil, nil
+}
+
+// read returns the row on the master, and the result of noteServer.
+func (c *Contender) read(ctx context.Context) (o observation, serverAge time.Duration, err error) {
+	short, cancel := context.WithTimeout(ctx, c.Timeout(baseTTL))
+	defer cancel()
+
+	o, err = c.observe(short)
+	if err != nil {
+		if ctx.Err() == nil {
+			sightings.forget(c.pool, c.Name)
+		}
+		return o, 0, err
+	}
+
+	serverAge = sightings.noteServer(c.pool, o)
+	if o.Identity == core.Standby {
+		return o, 0, errStandby
+	}
+	return o, serverAge, nil
 }
 
 func (c *Contender) take(ctx context.Context) (*Grant, error) {
@@ -171,6 +196,7 @@ func (c *Contender) take(ctx context.Context) (*Grant, error) {
 	got, err := c.takeWithError(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)
 	switch got.Outcome {
 	case core.Granted:
+		sightings.forget(c.pool, c.Name)
 		return c.grant(got, sweepErr), nil
 	case core.Lost:
 		return nil, nil
@@ -178,6 +204,7 @@ func (c *Contender) take(ctx context.Context) (*Grant, error) {
 		// The transactions of an expired holder are ended. Those of one that unlocked may finish.
 		if !c.blocked && c.seen.Holder != "" {
 			c.blocked = true
+			sightings.save(c.pool, c.Name, c.watch)
 			return nil, nil
 		}
 		return nil, &HeldError{

@@ -99,7 +99,11 @@ func (s *Store) Poll(ctx context.Context) (core.Row, error) {
 type observation struct {
 	core.Row
 	expired bool
+	micros  int64 // the database's clock
 }
+
+// termAt returns the lowest term that can begin at a time of the database's clock.
+func termAt(micros int64) uint64 { return uint64(max(micros, 0) / 1000) }
 
 func (s *Store) observe(ctx context.Context) (observation, error) {
 	return withConn(ctx, s.pin, func(c *connbudget.Conn) (observation, error) {
@@ -168,11 +172,13 @@ func (s *Store) readOrCreateRow(ctx context.Context, c *connbudget.Conn) (observ
 
 func (s *Store) readRow(ctx context.Context, c *connbudget.Conn) (r observation, err error) {
 	var strict bool
+	var expires int64
 	q := s.bind(`SELECT term, holder, beat, server, lock_session, ` + s.identity() +
-		`, expires_us<` + s.now() + `, ` + s.strictIsolation() + ` FROM nines_lease_beats WHERE name=?`)
+		`, expires_us, ` + s.now() + `, ` + s.strictIsolation() + ` FROM nines_lease_beats WHERE name=?`)
 	err = c.QueryRowContext(ctx, q, s.Name).
-		Scan(&r.Term, &r.Holder, &r.Beat, &r.Server, &r.LockSession, &r.Identity, &r.expired, &strict)
+		Scan(&r.Term, &r.Holder, &r.Beat, &r.Server, &r.LockSession, &r.Identity, &expires, &r.micros, &strict)
 	if err == nil {
+		r.expired = expires < r.micros
 		s.strict.Store(strict)
 	}
 	return r, err
@@ -276,7 +282,7 @@ func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire,
 			return errRowChanged
 		}
 		got.Identity = row.Identity
-		got.Term = max(o.Term+1, uint64(max(us, 0)/1000))
+		got.Term = max(o.Term+1, termAt(us))
 		n, err := affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_terms SET term=?, holder=? WHERE name=? AND term=?`),
 			got.Term, holder, s.Name, o.Term))
 		if err != nil {

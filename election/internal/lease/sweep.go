@@ -80,7 +80,7 @@ func (s *Store) unused(ctx context.Context, c *connbudget.Conn, floor int64) (ma
 		if err := rows.Scan(&name, &o.Term, &o.Holder, &o.Beat, &o.LockSession); err != nil {
 			return err
 		}
-		if wait, _ := o.requiredSilence(now); wait == 0 {
+		if wait, _ := o.requiredSilence(now, 0); wait == 0 {
 			unused[name] = o
 		}
 		return nil

@@ -139,6 +139,9 @@ func (c *Conn) Late() bool { return c.late != nil }
 // Usable reports whether no statement was late and no cleanup has failed.
 func (c *Conn) Usable() bool { return c.late == nil && !c.dirty }
 
+// IsLibPQ reports whether the driver's connection is lib/pq's.
+func (c *Conn) IsLibPQ() bool { return c.socket != nil }
+
 // Replaced reports whether dbrouter has replaced the pool that c came from.
 func (c *Conn) Replaced() bool { return c.generation < Generation(c.pool.DB) }
 

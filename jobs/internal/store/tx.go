@@ -73,7 +73,7 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 	case !ok:
 		return fn(s) // s is bound to a transaction
 	case s.d == dialect.Postgres:
-		return s.transact(ctx, on, readCommitted, `SET LOCAL idle_in_transaction_session_timeout='`+idle+`s'`, fn)
+		return s.transact(ctx, on, readCommitted, s.postgresSettings(ctx, idle), fn)
 	}
 	// The other dialects may have to clean the connection up after the transaction.
 	if _, pool := on.(DB); pool {
@@ -98,6 +98,23 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 	})
 	return s.transact(ctx, on, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=`+idle+set,
 		func(tx *Store) error { began = true; return fn(tx) })
+}
+
+// postgresSettings returns the first statement of a transaction, with an idle timeout in seconds.
+//
+// lib/pq begins transactions as READ WRITE. Background work undoes that, or it would keep writing to
+// a database that an operator has made read-only.
+func (s *Store) postgresSettings(ctx context.Context, idle string) string {
+	libpq := s.libpq
+	if conn, ok := s.on.(*connbudget.Conn); ok {
+		libpq = conn.IsLibPQ() // This sees below a connector, and excludes a router, which needs no help.
+	}
+
+	if libpq && s.pool().Governs(ctx) {
+		return `SELECT set_config('idle_in_transaction_session_timeout','` + idle + `s',true),
+			set_config('transaction_read_only',current_setting('default_transaction_read_only'),true)`
+	}
+	return `SET LOCAL idle_in_transaction_session_timeout='` + idle + `s'`
 }
 
 // cleanUp calls fn if on is a connection, and closes its session if fn fails.

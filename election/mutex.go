@@ -119,8 +119,9 @@ func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, tr
 //
 // It normally returns at once. If it cannot tell whether the lease is over, it watches the lease
 // first: for 3 s after a restart or failover of the database, and for up to the holder's TTL if the
-// clocks disagree. If the pool holds 100 mutexes or more and their renewals are late, it first
-// waits up to 3 s for those.
+// clocks disagree. That time counts from the first call on the pool, so if ctx ends sooner, a later
+// call of TryLock or Lock continues the wait. If the pool holds 100 mutexes or more and their
+// renewals are late, TryLock first waits up to 3 s for those.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) { return m.lock(ctx, false) }
 
 // Owner returns the MutexOptions.Owner of the current holder, or "" if the mutex is free or its

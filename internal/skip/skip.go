@@ -27,7 +27,7 @@ func IfMissing(t testing.TB, what string, err error) {
 		t.Fatalf("%s is needed and CI=true: %v", what, err)
 	default:
 		t.Log(err)
-		Because(t, what+" is not available")
+		Because(t, what+" is not available") // scripts/list-skipped counts the reasons that end so.
 	}
 }
 

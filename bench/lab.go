@@ -45,11 +45,7 @@ func recoverLab(err *error) {
 }
 
 func (t *labTB) TempDir() string {
-	base := os.TempDir()
-	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() {
-		base = "/dev/shm"
-	}
-	dir, err := os.MkdirTemp(base, "bench-")
+	dir, err := os.MkdirTemp(lab.ScratchBase(), "bench-")
 	if err != nil {
 		panic(err)
 	}

@@ -3,7 +3,7 @@
 // SQLite files, and children of the test binary ([StartChild]). Only test code imports it.
 //
 // A server listens on a free loopback port and keeps its data in a directory of the test process,
-// under /dev/shm if that exists. It stops at the end of the test that started it. If the test
+// under [ScratchBase]. It stops at the end of the test that started it. If the test
 // process panics, times out or is killed, a small shell script kills the remaining servers and
 // removes their data. A new server's data is a copy of a template, which is kept in nines/lab under
 // the user's cache directory.

@@ -34,12 +34,8 @@ var guard = sync.OnceValues(func() (*guarded, error) {
 	if _, err := os.Stat("/proc/self/cwd"); err != nil {
 		return nil, fmt.Errorf("processes cannot be watched over without /proc: %w", err)
 	}
-	base := os.TempDir()
-	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() && os.Getenv("NINES_DISK") == "" {
-		base = "/dev/shm"
-	}
 	// Processes are found by their working directories, which /proc gives in canonical form.
-	base, err := filepath.Abs(base)
+	base, err := filepath.Abs(ScratchBase())
 	if err != nil {
 		return nil, err
 	}

@@ -4,20 +4,19 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/nines-go/nines/internal/lab"
 )
 
 // Scratch returns a folder that is removed when the test ends. It is in memory if the machine has
-// /dev/shm, so that tests do not depend on the speed of the disk.
+// room there, so that tests do not depend on the speed of the disk.
 func Scratch(t testing.TB) string {
 	t.Helper()
-	const memory = "/dev/shm"
-	if fi, err := os.Stat(memory); err != nil || !fi.IsDir() {
-		return t.TempDir()
-	}
-	dir, err := os.MkdirTemp(memory, "nines-files-")
+	dir, err := os.MkdirTemp(lab.ScratchBase(), "nines-files-")
 	if err != nil {
-		return t.TempDir()
+		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		err := os.RemoveAll(dir)
 		for began := time.Now(); err != nil && time.Since(began) < time.Minute; err = os.RemoveAll(dir) {

@@ -129,13 +129,44 @@ func (v *version) build(build func(path string, sources ...string) error, fixtur
 
 // buildCurrent uses the flags of the test binary, so that it shares the build cache.
 func buildCurrent(path string, sources ...string) error {
+	return buildCurrentIn("off", path, sources...)
+}
+
+func buildCurrentIn(workspace, path string, sources ...string) error {
 	args := []string{"build", "-C", current.source, "-buildvcs=false", "-ldflags=-w", "-o", path}
 	cmd := exec.Command("go", slices.Concat(args, buildflags.Same(), sources)...)
-	cmd.Env = append(os.Environ(), "GOWORK=off")
+	cmd.Env = append(os.Environ(), "GOWORK="+workspace)
+	if workspace != "off" {
+		cmd.Env = append(cmd.Env, "GOFLAGS=") // A user's -mod would exclude a workspace.
+	}
+
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
 	}
 	return nil
+}
+
+// buildWithModule builds a file of testdata against the root module and a nested one.
+func (v *version) buildWithModule(t *testing.T, module, file string) (path string) {
+	t.Helper()
+	dir := t.TempDir()
+	workspace := filepath.Join(dir, "go.work")
+	cmd := exec.Command("go", "work", "init", v.source, filepath.Join(v.source, module))
+	cmd.Env = append(os.Environ(), "GOWORK="+workspace)
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+
+	path = filepath.Join(dir, "program")
+	source := filepath.Join(current.source, "internal/upgrade/testdata", file)
+	if v == current {
+		require.NoError(t, buildCurrentIn(workspace, path, source))
+		return path
+	}
+
+	trees, err := release.List()
+	require.NoError(t, err)
+	require.NoError(t, trees[v.number-1].BuildIn(workspace, ".", path, source))
+	return path
 }
 
 // trackSources lists every directory of the working tree, which makes its files inputs of the

@@ -28,49 +28,57 @@ func TestDeployScript(t *testing.T) {
 	require.NotNil(t, printed)
 
 	withEach(t, since(t, 5), func(t *testing.T, old *version) {
-		driver, dsn := lab.Database(t)
-		var web1 atomic.Pointer[url.URL]
-		nodes := map[string]*process{}
-		start := func(v *version, name string) {
-			s := newScenario(t, old, "-driver", driver, "-dsn", dsn, "-deployed-name", name, "-deployed-version", v.name)
-			nodes[name] = s.start(v, "deploy/serve")
-			nodes[name].awaitLine("started")
-			if name == "web1" {
-				web1.Store(&url.URL{Scheme: "http", Host: nodes[name].lines("addr")[0]})
-			}
+		t.Run("upgrade", func(t *testing.T) { testDeploy(t, string(printed[1]), old, old, current) })
+		if old.number >= firstWithWait {
+			t.Run("rollback", func(t *testing.T) { testDeploy(t, string(printed[1]), old, current, old) })
 		}
-		for _, name := range []string{"web1", "web2", "worker"} {
-			start(old, name)
-			nodes[name].awaitLine("ready")
-		}
-		proxy := httptest.NewServer(&httputil.ReverseProxy{
-			Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(web1.Load()) },
-			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
-		})
-		t.Cleanup(proxy.Close)
-		get := func(path string) {
-			res, err := http.Get(proxy.URL + path)
-			require.NoError(t, err)
-			res.Body.Close()
-			require.Equal(t, http.StatusOK, res.StatusCode, path)
-		}
-		get("/publish")
-
-		// This ssh returns before the old process has even begun to stop.
-		prelude := fmt.Sprintf(`export NINES_URL=%s/ha/ NINES_TOKEN=secret
-			nines() { %q "$@"; }
-			ssh() { echo "restart $1"; read -r seen; }
-			`, proxy.URL, current.command)
-		script := current.start(t, t.TempDir(), "script", "sh", "-c", prelude+string(printed[1]))
-		for i, name := range []string{"web1", "web2"} {
-			script.awaitLine("restart " + name)
-			fmt.Fprintln(script.stdin.(io.Writer))
-			nodes[name].wait()
-			require.Len(t, script.lines("restart"), i+1, "the script went on while %s was down", name)
-			start(current, name)
-		}
-		script.wait()
-		get("/readyz")
-		get("/retained")
 	})
+}
+
+// testDeploy runs the script with the command of the version that it deploys.
+func testDeploy(t *testing.T, printed string, old, from, to *version) {
+	driver, dsn := lab.Database(t)
+	var web1 atomic.Pointer[url.URL]
+	nodes := map[string]*process{}
+	start := func(v *version, name string) {
+		s := newScenario(t, old, "-driver", driver, "-dsn", dsn, "-deployed-name", name, "-deployed-version", v.name)
+		nodes[name] = s.start(v, "deploy/serve")
+		nodes[name].awaitLine("started")
+		if name == "web1" {
+			web1.Store(&url.URL{Scheme: "http", Host: nodes[name].lines("addr")[0]})
+		}
+	}
+	for _, name := range []string{"web1", "web2", "worker"} {
+		start(from, name)
+		nodes[name].awaitLine("ready")
+	}
+	proxy := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(web1.Load()) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+	})
+	t.Cleanup(proxy.Close)
+	get := func(path string) {
+		res, err := http.Get(proxy.URL + path)
+		require.NoError(t, err)
+		res.Body.Close()
+		require.Equal(t, http.StatusOK, res.StatusCode, path)
+	}
+	get("/publish")
+
+	// This ssh returns before the old process has even begun to stop.
+	prelude := fmt.Sprintf(`export NINES_URL=%s/ha/ NINES_TOKEN=secret
+		nines() { %q "$@"; }
+		ssh() { echo "restart $1"; read -r seen; }
+		`, proxy.URL, to.command)
+	script := to.start(t, t.TempDir(), "script", "sh", "-c", prelude+printed)
+	for i, name := range []string{"web1", "web2"} {
+		script.awaitLine("restart " + name)
+		fmt.Fprintln(script.stdin.(io.Writer))
+		nodes[name].wait()
+		require.Len(t, script.lines("restart"), i+1, "the script went on while %s was down", name)
+		start(to, name)
+	}
+	script.wait()
+	get("/readyz")
+	get("/retained")
 }

@@ -4,8 +4,9 @@
 // The tests build two programs from each source tree: the chat server, and the application in
 // testdata/fixture. From the fourth release on, rolling upgrades run the chat with stretched
 // timeouts, from examples/chat/testdata/stretched. From the fifth on, the tests also build
-// cmd/nines. scripts/release-tree lists the releases and provides their source. The nested modules
-// filetus, natsbroker and redisbroker have tests of the same kind in their internal/upgrade.
+// cmd/nines, and from the sixth on testdata/centrifuge, which needs the module wscentrifuge too.
+// scripts/release-tree lists the releases and provides their source. The nested modules filetus,
+// natsbroker and redisbroker have tests of the same kind in their internal/upgrade.
 //
 // The stored data of every release is checked in every SQL dialect and kind of file store, and with
 // NINES_ENGINES=all on every engine that package lab can start. Tests of the protocols between

@@ -42,3 +42,16 @@ func TestNoLinks(t *testing.T) {
 		worker.wait()
 	})
 }
+
+// Nodes with package pqlisten get the notifications of the other version.
+func TestListener(t *testing.T) {
+	inBothOrdersOnPostgres(t, since(t, 6), func(s scenario, first, second *version) {
+		founder := s.start(first, "links/listen")
+		founder.awaitLine("ready")
+		joiner := s.start(second, "links/listen")
+		founder.awaitLine("notified")
+		joiner.awaitLine("notified")
+		joiner.wait()
+		founder.wait()
+	})
+}

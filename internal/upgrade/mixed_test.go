@@ -23,6 +23,18 @@ func inBothOrders(t *testing.T, releases []*version, test func(s scenario, first
 	})
 }
 
+// inBothOrdersOnPostgres is like inBothOrders for a protocol that is the same on every database.
+func inBothOrdersOnPostgres(t *testing.T, releases []*version, test func(s scenario, first, second *version)) {
+	t.Parallel()
+	withEach(t, releases, func(t *testing.T, old *version) {
+		for _, order := range bothDirections(old) {
+			t.Run(order.first.name+" first", func(t *testing.T) {
+				onDatabase(t, old, lab.Database, func(s scenario) { test(s, order.first, order.second) })
+			})
+		}
+	})
+}
+
 // A node of package ha joins one of the other version, and continues its work when that has left.
 func TestApp(t *testing.T) {
 	inBothOrders(t, since(t, 4), func(s scenario, first, second *version) {

@@ -20,3 +20,16 @@ func TestProxy(t *testing.T) {
 		}
 	})
 }
+
+// A forwarder of one version runs requests on a node of the other.
+func TestForwarder(t *testing.T) {
+	inBothOrdersOnPostgres(t, since(t, 6), func(s scenario, first, second *version) {
+		owner := s.start(first, "forward/own")
+		owner.awaitLine("ready")
+		caller := s.start(second, "forward/request")
+		caller.awaitLine("done")
+		owner.awaitLine("canceled")
+		caller.wait()
+		owner.wait()
+	})
+}

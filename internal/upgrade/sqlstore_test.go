@@ -59,3 +59,32 @@ func TestChunksBesideMarkerRows(t *testing.T) {
 		s.run(s.old, "appends/download")
 	})
 }
+
+// Both versions free chunks at once, follow a chain of each other's links, and sweep those links.
+func TestChunksBehindLinks(t *testing.T) {
+	inBothOrders(t, since(t, 6), func(s scenario, first, second *version) {
+		s.run(first, "appends/write")
+		reader := s.start(first, "appends/download-at-once")
+		reader.awaitLine("reading")
+
+		for _, writer := range []*version{second, first} {
+			s.run(writer, "appends/extend")
+			s.run(writer, "appends/require-one-copy")
+		}
+		reader.wait()
+
+		s.run(second, "appends/sweep")
+		s.run(first, "appends/download-at-once")
+	})
+}
+
+// Appends free nothing while a store of the other version has KeepUnused.
+func TestChunksBesideKeepUnused(t *testing.T) {
+	inBothOrders(t, since(t, 6), func(s scenario, writer, other *version) {
+		s.run(writer, "appends/write")
+		keeper := s.start(other, "appends/keep")
+		keeper.awaitLine("open")
+		s.run(writer, "appends/extend")
+		keeper.wait()
+	})
+}

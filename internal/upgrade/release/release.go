@@ -58,6 +58,11 @@ func (r Tree) Has(module string) bool {
 //
 // The race detector is left out, because a race in a release cannot be fixed any more.
 func (r Tree) Build(module, path string, sources ...string) error {
+	return r.BuildIn("off", module, path, sources...)
+}
+
+// BuildIn is like Build with a go.work file, for a program that needs several modules.
+func (r Tree) BuildIn(workspace, module, path string, sources ...string) error {
 	overlay := path + ".overlay.json"
 	sources, err := r.writeOverlay(overlay, sources)
 	if err != nil {
@@ -67,7 +72,7 @@ func (r Tree) Build(module, path string, sources ...string) error {
 	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-overlay", overlay, "-o", path}
 	cmd := exec.Command("go", slices.Concat(args, buildflags.WithoutRace(), sources)...)
 	cmd.Dir = filepath.Join(r.Dir, module)
-	cmd.Env = append(cmd.Environ(), "GOWORK=off", "GOFLAGS=")
+	cmd.Env = append(cmd.Environ(), "GOWORK="+workspace, "GOFLAGS=")
 	_, err = output(cmd)
 	return err
 }

@@ -62,6 +62,7 @@ type bulkWriter struct {
 	insert string
 	tuples []string
 	args   []any
+	size   int // the bytes of the strings in args
 	keys   keyedRows
 }
 
@@ -98,8 +99,11 @@ func (w *bulkWriter) writeSingly(ctx context.Context, run []NewJob) error {
 func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 	r := w.options(&run[0])
 	insert, tuple := r.insert(), r.tuple()
+	shared := r.size()
+
 	for i := range run {
-		if insert != w.insert || len(w.tuples) == maxTuples {
+		size := shared + run[i].size()
+		if insert != w.insert || len(w.tuples) == maxTuples || w.size+size > maxStatementBytes {
 			if err := w.flush(ctx); err != nil {
 				return err
 			}
@@ -107,6 +111,7 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 		if j := &run[i]; w.keys.add(j) {
 			w.insert, w.tuples = insert, append(w.tuples, tuple)
 			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(j.UniqueKey))
+			w.size += size
 		}
 	}
 	return nil
@@ -114,7 +119,11 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 
 func (w *bulkWriter) flush(ctx context.Context) error {
 	tuples, args := w.tuples, w.args
-	if w.tuples, w.args = nil, nil; len(tuples) == 0 {
+	w.tuples = nil
+	w.args = nil
+	w.size = 0
+
+	if len(tuples) == 0 {
 		return nil
 	}
 	return w.write(ctx, w.insert+`VALUES `+strings.Join(tuples, ","), args, int64(len(tuples)))
@@ -122,7 +131,7 @@ func (w *bulkWriter) flush(ctx context.Context) error {
 
 func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 	err := w.flush(ctx)
-	for chunk := range slices.Chunk(run, maxArray) {
+	for chunk := range chunkBySize(run, maxArray, (*NewJob).size) {
 		var kinds, texts, keys textArray
 		for i := range chunk {
 			if j := &chunk[i]; w.keys.add(j) {

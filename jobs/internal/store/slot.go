@@ -121,9 +121,10 @@ type Slot struct {
 	Held    bool   // it waits for the schedule's older jobs
 }
 
-// A statement inserts slots until it has maxSlotBytes. Each counts with its arguments and
-// slotOverhead, which limits a statement to about 250 rows.
-const maxSlotBytes, slotOverhead = 1 << 20, 4 << 10
+// slotOverhead stands for the other columns of a slot, and limits a statement to about 250 rows.
+const slotOverhead = 4 << 10
+
+func (slot *Slot) size() int { return len(slot.Schedule.Args) + slotOverhead }
 
 // These are the columns of Slot.values, and their types on PostgreSQL.
 const (
@@ -133,7 +134,7 @@ const (
 		int int int int int bigint bigint bigint bigint`
 )
 
-func (slot Slot) values(now int64) []any {
+func (slot *Slot) values(now int64) []any {
 	c := slot.Schedule
 	state, outcome, done, hold := Scheduled, OutPending, int64(0), NoHold
 	switch {
@@ -151,12 +152,11 @@ func (slot Slot) values(now int64) []any {
 // InsertSlots inserts the jobs of slots in order, except those that exist. now is the database's time
 // when their schedules were read.
 func (s Schedules) InsertSlots(ctx context.Context, slots []Slot, now int64) error {
-	for len(slots) > 0 {
+	for chunk := range chunkBySize(slots, maxTuples, (*Slot).size) {
 		var tuples []string
 		var args []any
-		for size := 0; len(slots) > 0 && size < maxSlotBytes; slots = slots[1:] {
-			size += len(slots[0].Schedule.Args) + slotOverhead
-			values := slots[0].values(now)
+		for _, slot := range chunk {
+			values := slot.values(now)
 			tuples = append(tuples, `(`+marks(len(values))+`, `+blankValues+`)`)
 			args = append(args, values...)
 		}

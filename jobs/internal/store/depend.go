@@ -12,7 +12,7 @@ import (
 // enqueueing takes one write and locks no other job. Link then writes two rows for each dependency:
 //
 //   - A link, in nines_job_waits, lasts until the dependency has ended. It is changed only under the
-//     lock on the waiting job's row.
+//     lock on the waiting job's row, except by the second release; see releaseDependents.
 //   - An edge, in nines_job_edges, lasts as long as the job. It lets Retry check the dependency
 //     again, and takes over the dependency's outcome when that job is deleted.
 
@@ -308,15 +308,26 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 	return r, s.Batches().advanceBatches(ctx, edges)
 }
 
+// firstLink returns a subquery for one link of a job. The order keeps PostgreSQL from scanning the
+// table when a few jobs have all of its rows.
+func (s Dependencies) firstLink() string {
+	return `SELECT 1 FROM nines_job_waits` +
+		s.ifMySQL(` FORCE INDEX (PRIMARY) WHERE job_id=id`, ` WHERE job_id=id ORDER BY after_id`) + ` LIMIT 1`
+}
+
 // releaseDependents lets those of the jobs proceed that have no links left, and returns their order
 // keys.
+//
+// The second release deletes links without locking their job, so each side could see the link that
+// the other is deleting, and leave the job to it. A link therefore counts only once it is locked:
+// whoever deletes it later also sees this transaction's deletions.
 func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (orders []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
 	where, args := s.hasID(ids)
 	jobs, err := collect(ctx, s, (*dependent).fields, `SELECT id, '', COALESCE(order_key,'') FROM {by_id} WHERE `+where+isLinked+`
-		AND (SELECT 1 FROM nines_job_waits WHERE job_id=id LIMIT 1) IS NULL`, args...)
+		AND (`+s.firstLink()+` {wait}) IS NULL`, args...)
 	var plain, ordered []int64
 	for _, j := range jobs {
 		if j.order == "" {

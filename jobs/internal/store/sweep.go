@@ -21,6 +21,7 @@ const (
 	SweepOrdered   Sweep = "ordered"
 	SweepLimited   Sweep = "limited"
 	SweepParked    Sweep = "parked"
+	SweepStranded  Sweep = "stranded"
 	SweepPaused    Sweep = "paused" // the reverse: jobs that an earlier release might run; see spreadPause
 )
 
@@ -29,14 +30,15 @@ func (s Sweeps) conditions() string {
 	return `(SELECT min(after_id) FROM nines_job_waits) IS NOT NULL,
 		(SELECT 1 FROM ` + s.using("held") + ` WHERE {blocked_by}={for_batch} ORDER BY {waits_us} LIMIT 1) IS NOT NULL,
 		(SELECT 1 FROM ` + s.using("order") + ` WHERE order_turn={in_line} ORDER BY order_key LIMIT 1) IS NOT NULL,
-		` + firstDue(`{for_limit}`) + `<{never}, ` + firstDue(`{for_queue}`) + `<{never}`
+		` + firstDue(`{for_limit}`) + `<{never}, ` + firstDue(`{for_queue}`) + `<{never},
+		(SELECT 1` + s.fromStrandable(Cursor{}) + ` LIMIT 1) IS NOT NULL`
 }
 
 // Needed returns the sweeps that have jobs to look at.
 func (s Sweeps) Needed(ctx context.Context, rules QueueRules) (all []Sweep, err error) {
-	var needed [5]bool
-	err = s.one(ctx, `SELECT `+s.conditions(), nil, &needed[0], &needed[1], &needed[2], &needed[3], &needed[4])
-	for i, sweep := range []Sweep{SweepDependent, SweepBatches, SweepOrdered, SweepLimited, SweepParked} {
+	var needed [6]bool
+	err = s.one(ctx, `SELECT `+s.conditions(), nil, &needed[0], &needed[1], &needed[2], &needed[3], &needed[4], &needed[5])
+	for i, sweep := range []Sweep{SweepDependent, SweepBatches, SweepOrdered, SweepLimited, SweepParked, SweepStranded} {
 		if needed[i] {
 			all = append(all, sweep)
 		}
@@ -52,6 +54,7 @@ func (s Sweeps) Needed(ctx context.Context, rules QueueRules) (all []Sweep, err 
 type Cursor struct {
 	Kind, Key string `json:",omitzero"`
 	N, US     int64  `json:",omitzero"`
+	Hold      Hold   `json:",omitzero"`
 }
 
 // SweepPage repairs the page at a cursor, advances the cursor, and returns the number of changes.
@@ -65,6 +68,8 @@ func (s Sweeps) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, er
 		return 0, s.Queues().spreadPause(ctx, false)
 	case SweepParked:
 		return s.sweepHeld(ctx, at, ForQueue, s.Keys().unpark)
+	case SweepStranded:
+		return s.sweepStranded(ctx, at)
 	case SweepDependent:
 		c.Ended, err = nextPage(ctx, s.Store, at, column[int64], func(id int64) Cursor { return Cursor{N: id} },
 			`SELECT after_id FROM nines_job_waits WHERE after_id>`+number(at.after())+` ORDER BY after_id`)
@@ -153,7 +158,7 @@ func (s Sweeps) SweepNext(ctx context.Context, sweep Sweep) (n int, more bool, e
 	before := at
 	n, err = s.SweepPage(ctx, sweep, &at)
 	if at != before {
-		text, _ := json.Marshal(at) // the position has only strings and a number
+		text, _ := json.Marshal(at) // the position has only strings and numbers
 		err = errors.Join(err, s.savePlace(ctx, string(sweep), string(text)))
 	}
 	return n, at != Cursor{}, err

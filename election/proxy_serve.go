@@ -168,7 +168,7 @@ func (w *leaderResponse) finish() {
 	switch {
 	case hijacked:
 	case w.truncated:
-		linkhttp.Abort(w.request)
+		linkhttp.Abort(w.ResponseWriter, w.request)
 	case w.interrupted && !w.started: // The default status of 200 would claim success.
 		http.Error(w.ResponseWriter, "election: the leadership ended during the request, which may have run", http.StatusBadGateway)
 	case w.from.NeedsFlush(w.Header(), w.request):

@@ -95,7 +95,8 @@ func validate(node *cluster.Node, name string, handler http.Handler) error {
 //   - 502 if the request may have run but its response was lost, as in a crash that was not yet
 //     known. A response that has begun is aborted instead, by a panic with http.ErrAbortHandler, so
 //     call Serve on the goroutine of the request. If the context of r does not come from an
-//     http.Server, there is no panic, and the response only ends early.
+//     http.Server, there is no panic. Serve also breaks the response itself, because middleware may
+//     recover. On a server that nines.Run does not run, give wrappers of w an Unwrap method for that.
 //   - 503 if either node is at its limit, or the node is out of reach but not known to be gone. Serve
 //     waits up to 10 s for a link that is down. The request has not run.
 //   - 508 if the request comes from this forwarder's handler on that node, and so goes in a circle.

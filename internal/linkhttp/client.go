@@ -153,7 +153,7 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 		c.Log.Failure(r, "forwarded request failed", err)
 	}
 	if x.started {
-		Abort(r)
+		Abort(w, r)
 	} else {
 		x.closeAfterUpload()
 		http.Error(w, c.Prefix+": the "+c.Peer+"'s response was lost; the request may have run", http.StatusBadGateway)

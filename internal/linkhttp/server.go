@@ -121,13 +121,6 @@ func moveHeader(h http.Header, from, to string) bool {
 	return ok
 }
 
-// Abort breaks the connection of a request, if it belongs to a server.
-func Abort(r *http.Request) {
-	if r.Context().Value(http.ServerContextKey) != nil {
-		panic(http.ErrAbortHandler)
-	}
-}
-
 // RemoveForm removes the temporary files of a form that a handler has parsed from a copy of a
 // request. The server removes only those of the request that it created.
 func RemoveForm(copied, original *http.Request) {

@@ -44,11 +44,16 @@ func (p *payload) claims() Claims {
 // longAgo is the expiry that makes a client fetch another token. The zero time would mean never.
 var longAgo = time.Unix(0, 0)
 
+// maxClockSkew is how far an issuer's clock may be ahead. Issuers often set "nbf" to their own time,
+// so each token that a refused client fetched would be early too. It does not apply to "exp".
+const maxClockSkew = 30 * time.Second
+
 // usable reports whether a client may present the token now.
 func (p *payload) usable() bool {
 	now := time.Now()
-	return (p.ExpiresAt == nil || now.Before(p.ExpiresAt.Time)) &&
-		(p.NotBefore == nil || !now.Before(p.NotBefore.Time))
+	expired := p.ExpiresAt != nil && !now.Before(p.ExpiresAt.Time)
+	early := p.NotBefore != nil && p.NotBefore.After(now.Add(maxClockSkew))
+	return !expired && !early
 }
 
 // expires returns when the token's access ends, or the zero time for never.

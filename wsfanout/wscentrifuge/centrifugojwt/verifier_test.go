@@ -11,6 +11,7 @@ import (
 	"encoding/base64"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -152,6 +153,35 @@ func TestTimes(t *testing.T) {
 			require.Zero(t, grant.UseBy.Unix(), c)
 		}
 	}
+}
+
+func TestIssuersClockMayBeAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, centrifugojwt.Config{Secret: secret})
+		now := time.Now().Unix()
+		for _, c := range []struct {
+			ahead, left int64 // seconds until nbf and exp
+			usable      bool
+		}{
+			{2, 600, true}, {30, 600, true}, {31, 600, false},
+			{-600, 1, true}, {-600, 0, false}, {2, -1, false},
+		} {
+			token := claims{"iat": now + c.ahead, "nbf": now + c.ahead, "exp": now + c.left}
+			var expires int64
+			if c.usable {
+				expires = now + c.left
+			}
+
+			id := must(s.connect(sign(token)))
+			require.Equal(t, expires, id.Expires.Unix(), c)
+			require.Equal(t, id, must(s.hub.Refresh(t.Context(), id, sign(token))), c)
+
+			token["channel"] = "room"
+			grant := must(s.subscribe(sign(token)))
+			require.Equal(t, now+c.left, grant.Expires.Unix(), c)
+			require.Equal(t, c.usable, grant.UseBy.IsZero(), c)
+		}
+	})
 }
 
 func TestClaims(t *testing.T) {

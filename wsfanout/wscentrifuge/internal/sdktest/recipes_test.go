@@ -33,9 +33,13 @@ func byJWT(secret []byte) func(context.Context, []byte) (wsfanout.Identity, erro
 		// The hub checks the expiry itself, and makes the client fetch a new token.
 		_, err := jwt.ParseWithClaims(string(token), &claims, key,
 			jwt.WithValidMethods([]string{"HS256"}), jwt.WithoutClaimsValidation())
-		early := claims.NotBefore != nil && time.Now().Before(claims.NotBefore.Time)
-		if err != nil || len(secret) == 0 || early || claims.ExpiresAt == nil || claims.Channel != "" {
+		if err != nil || len(secret) == 0 || claims.ExpiresAt == nil || claims.Channel != "" {
 			return wsfanout.Identity{}, wsfanout.ErrForbidden
+		}
+
+		// The issuer's clock may be ahead. Unlike ErrForbidden, this error lets the client retry.
+		if claims.NotBefore != nil && time.Until(claims.NotBefore.Time) > 30*time.Second {
+			return wsfanout.Identity{}, errors.New("the token is not valid yet: check the clocks")
 		}
 		return wsfanout.Identity{User: claims.Subject, Expires: claims.ExpiresAt.Time}, nil
 	}
@@ -85,8 +89,14 @@ func TestJWTRecipe(t *testing.T) {
 	refused(check(jwt.SigningMethodHS256, []byte("another secret"), jwt.MapClaims{"exp": later}))
 	refused(check(jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, jwt.MapClaims{"exp": later}))
 	refused(check(jwt.SigningMethodHS256, secret, jwt.MapClaims{"sub": "ann"}))
-	refused(check(jwt.SigningMethodHS256, secret, jwt.MapClaims{"exp": later, "nbf": later}))
 	refused(check(jwt.SigningMethodHS256, secret, jwt.MapClaims{"exp": later, "channel": "room"}))
+
+	_, err := check(jwt.SigningMethodHS256, secret, jwt.MapClaims{"exp": later, "nbf": time.Now().Unix() + 29})
+	require.NoError(t, err)
+
+	_, err = check(jwt.SigningMethodHS256, secret, jwt.MapClaims{"exp": later, "nbf": later})
+	require.ErrorContains(t, err, "not valid yet")
+	require.NotErrorIs(t, err, wsfanout.ErrForbidden, "the client must retry")
 }
 
 func TestPublishRecipe(t *testing.T) {

@@ -59,6 +59,7 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 	opts := &wsfanout.SubscribeOptions{Identity: id, AsConn: true, Cursor: r.Header.Get("Last-Event-ID")}
 	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
 	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	if errors.Is(err, wsfanout.ErrForbidden) {
 		refuse(w, err)
 		return

@@ -5,7 +5,7 @@
 //
 //	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 //	defer stop()
-//	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: "pgx", DataSource: dsn})
+//	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: "pgx", DataSource: dsn, MaxOpenConns: 16})
 //	...
 //	node, err := cluster.New(cluster.Config{
 //		ClusterName: "app", Discovery: cluster.SQLDiscovery(db.Master()), Keys: [][]byte{key},

@@ -41,6 +41,8 @@ func ExampleWrapDB() {
 		log.Fatal(err)
 	}
 	defer pool.Close()
+	pool.SetMaxOpenConns(16)
+	pool.SetMaxIdleConns(16)
 
 	db, err := nines.WrapDB(context.Background(), pool)
 	if err != nil {

@@ -5,6 +5,7 @@
 //		DriverName:         "pgx", // the program imports the driver
 //		DataSource:         masterDSN,
 //		DataSourceReplicas: []string{replicaDSN},
+//		MaxOpenConns:       16, // for each server, in each process
 //	})
 //	if err != nil {
 //		return err

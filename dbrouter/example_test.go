@@ -24,7 +24,7 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 	r, err := dbrouter.Open(ctx, dbrouter.Config{
-		DriverName: "sqlite", // for other drivers, also set DataSourceReplicas
+		DriverName: "sqlite", // for other drivers, also set MaxOpenConns and DataSourceReplicas
 		DataSource: filepath.Join(dir, "app.db"),
 	})
 	if err != nil {

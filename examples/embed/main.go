@@ -63,7 +63,7 @@ func main() {
 	store, err := dirstore.Open(ctx, dirstore.Config{Dir: set.Files})
 	check(err, "set APP_FILES to a directory that all nodes share")
 	driver := cmp.Or(set.Driver, "postgres")
-	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: set.DB})
+	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: set.DB, MaxOpenConns: 16})
 	check(err, "set APP_DB to the database, and APP_DRIVER to postgres or sqlite")
 	node := must(cluster.New(cluster.Config{
 		ClusterName: "production", Version: "1.4.6", BindAddr: set.Gossip,

@@ -73,7 +73,7 @@ func main() {
 	if strings.Contains(*dsn, "://") {
 		driver = "pgx"
 	}
-	c := &chat{db: must(dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: *dsn}))}
+	c := &chat{db: must(dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: *dsn, MaxOpenConns: 16}))}
 	defer c.db.Close()
 
 	app := must(ha.Open(ctx, c.db, "minichat", nil))

@@ -41,6 +41,7 @@ func Example() {
 		DriverName:         "postgres", // still says which SQL is spoken
 		DataSource:         servers.DSN(0),
 		DataSourceReplicas: []string{servers.DSN(1)},
+		MaxOpenConns:       16,
 		Connector: func(dataSource string) (driver.Connector, error) {
 			if d, ok := traced.(driver.DriverContext); ok {
 				return d.OpenConnector(dataSource)

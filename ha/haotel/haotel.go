@@ -3,6 +3,8 @@
 //	pool, err := otelsql.Open("pgx", dataSource,
 //		otelsql.WithSpanOptions(otelsql.SpanOptions{SpanFilter: haotel.SpanFilter}))
 //	...
+//	pool.SetMaxOpenConns(16)
+//	pool.SetMaxIdleConns(16)
 //	app, err := ha.Open(ctx, pool, "shop", nil)
 //	...
 //	runner, err := app.Jobs(haotel.Jobs(nil, nil))

@@ -11,6 +11,7 @@ x-server: &server
     NINES_CLUSTERSETTINGS_ENCRYPTIONKEYS: ${NINES_KEY:?run chat keygen}
     NINES_SQLSETTINGS_DRIVERNAME: postgres
     NINES_SQLSETTINGS_DATASOURCE: postgres://chat:chat@db/chat?sslmode=disable
+    NINES_SQLSETTINGS_MAXOPENCONNS: "20" # PostgreSQL allows 100 connections for all servers
     NINES_FILESETTINGS_DIRECTORY: /files
     NINES_SERVICESETTINGS_TRUSTEDPROXIES: 172.16.0.0/12 # includes the network below
     NINES_SERVICESETTINGS_ADMINTOKEN: ${NINES_TOKEN:?run chat keygen}

@@ -78,6 +78,7 @@ spec:
             # other pods, and visitors from these networks whose X-Forwarded-For it passes on, can claim any address.
             - {name: NINES_SERVICESETTINGS_TRUSTEDPROXIES, value: "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7"}
             - {name: NINES_SQLSETTINGS_DRIVERNAME, value: postgres}
+            - {name: NINES_SQLSETTINGS_MAXOPENCONNS, value: "20"} # by default, PostgreSQL allows 100 for all pods
             - {name: NINES_FILESETTINGS_DIRECTORY, value: /files}
           envFrom: [{secretRef: {name: chat}}]
           lifecycle: {preStop: {exec: {command: [/chat, drain]}}} # out of the Service before it ends; needs NINES_SERVICESETTINGS_ADMINTOKEN in the secret

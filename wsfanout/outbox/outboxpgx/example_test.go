@@ -25,7 +25,10 @@ func ExamplePublish() {
 		}
 	}
 	ctx := context.Background()
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	cfg, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
+	check(err)
+	cfg.MaxConns = 16
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	check(err)
 	defer pool.Close()
 	db, err := nines.WrapDB(ctx, stdlib.OpenDBFromPool(pool))

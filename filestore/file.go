@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"sync/atomic"
 
 	"github.com/nines-go/nines/filestore/internal/transfer"
 )
@@ -29,10 +30,13 @@ type File struct {
 	lazy   bool  // it was opened without a download
 	closed bool
 	ahead  *transfer.ReadAhead
+
+	snapshot atomic.Pointer[transfer.Snapshot] // of the first download that had one
 }
 
 // Open opens an object and starts its download. ctx applies to all operations on the file. Reading
 // it from the start returns the version that was opened, even if the object is replaced or deleted.
+// With sqlstore and memstore, so does reading at any offset.
 func (s *Store) Open(ctx context.Context, key string) (*File, error) {
 	return s.open(ctx, key, false)
 }
@@ -58,6 +62,10 @@ func (s *Store) open(ctx context.Context, key string, lazy bool) (_ *File, err e
 	if f.o.Size < 0 {
 		_ = f.Close()
 		return nil, s.end("open", key, errors.New("the driver does not report its size"))
+	}
+
+	if f.r != nil {
+		f.snapshot.Store(f.r.snapshot)
 	}
 	f.ahead = &transfer.ReadAhead{Size: f.o.Size, Fetch: f.fetch}
 	return f, nil
@@ -130,16 +138,32 @@ func (f *File) release() error {
 }
 
 // open returns length bytes from offset, or the rest of the object if length is 0. It fails with
-// ErrPrecondition if the object has been replaced or deleted.
+// ErrPrecondition if the object has been replaced or deleted, and the file has no snapshot.
 func (f *File) open(offset, length int64) (*reader, error) {
 	r, o, err := f.s.get(f.ctx, f.o.Key, &GetOptions{Offset: offset, Length: length})
-	if err == nil && (o.Version != f.o.Version || o.Size != f.o.Size) {
-		return nil, errors.Join(changedError(f.o.Key), r.Close())
+	switch {
+	case err == nil && o.Version == f.o.Version && o.Size == f.o.Size:
+		f.snapshot.CompareAndSwap(nil, r.snapshot)
+		return r, nil
+	case err == nil:
+		_ = r.Close() // It reads another version.
+	case !errors.Is(err, fs.ErrNotExist):
+		return nil, err
 	}
-	if errors.Is(err, fs.ErrNotExist) {
+
+	snapshot := f.snapshot.Load()
+	if snapshot == nil {
 		return nil, changedError(f.o.Key)
 	}
-	return r, err
+
+	end := f.o.Size
+	if length > 0 {
+		end = offset + min(length, end-offset)
+	}
+	return &reader{
+		ctx: f.ctx, driver: f.s.driver, key: f.o.Key, version: f.o.Version, size: f.o.Size, count: &f.s.bytesOut,
+		snapshot: snapshot, start: offset, pos: offset, end: end, body: snapshot.Open(offset, end),
+	}, nil
 }
 
 // Section returns a reader for up to length bytes from offset. Unless a download is open at that
@@ -251,5 +275,6 @@ func (f *File) Close() error {
 		return fs.ErrClosed
 	}
 	f.closed, f.ahead = true, nil
+	f.snapshot.Store(nil)
 	return f.release()
 }

@@ -50,7 +50,17 @@ func (d *observed) Get(ctx context.Context, key string, opts *GetOptions) (io.Re
 		d.report("get", key, began, 0, err)
 		return nil, o, err
 	}
-	return &observedReader{ReadCloser: r, d: d, key: key, began: began}, o, nil
+
+	body := &observedReader{ReadCloser: r, d: d, key: key, began: began}
+	if seeker, ok := r.(io.Seeker); ok {
+		return observedSeeker{body, seeker}, o, nil
+	}
+	return body, o, nil
+}
+
+type observedSeeker struct {
+	*observedReader
+	io.Seeker
 }
 
 type observedReader struct {
@@ -80,6 +90,20 @@ func (r *observedReader) Send(w io.ReaderFrom, limit int64) (int64, error) {
 	n, err := sender.Send(w, limit) // An error may be that of w, so it is not reported.
 	r.n += n
 	return n, err
+}
+
+// Snapshot reports each range that is read from the snapshot as a get.
+func (r *observedReader) Snapshot() *transfer.Snapshot {
+	inner := transfer.SnapshotOf(r.ReadCloser)
+	if inner == nil {
+		return nil
+	}
+
+	outer := *inner
+	outer.Open = func(start, end int64) io.ReadCloser {
+		return &observedReader{ReadCloser: inner.Open(start, end), d: r.d, key: r.key, began: time.Now()}
+	}
+	return &outer
 }
 
 func (r *observedReader) Close() error {

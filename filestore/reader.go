@@ -35,6 +35,8 @@ type reader struct {
 	size    int64
 	count   *atomic.Int64 // the bytes read are added to it
 
+	snapshot *transfer.Snapshot // nil if the version can be requested only by its key
+
 	start, pos, end int64 // offsets in the object: of body, of the next byte, and after the range
 
 	attempts int       // attempts to resume since the last byte arrived
@@ -60,6 +62,12 @@ func openReader(ctx context.Context, d Driver, key string, opts *GetOptions, cou
 	}
 	if opts.Length > 0 {
 		r.end = min(r.end, opts.Offset+opts.Length)
+	}
+
+	// If these differ, a wrapper presents the driver's bytes as another object or at other offsets.
+	s := transfer.SnapshotOf(body)
+	if s != nil && s.Version == o.Version && s.Size == o.Size && s.Offset == opts.Offset {
+		r.snapshot = s
 	}
 	return r, o, nil
 }
@@ -112,25 +120,40 @@ func (r *reader) resume(cause error) error {
 			return err
 		}
 		r.attempts++
-		body, o, err := r.driver.Get(r.ctx, r.key, &GetOptions{Offset: r.pos, Length: r.end - r.pos})
+		body, changed, err := r.requestRest()
 		switch {
-		case err == nil && o.Version == r.version && o.Size == r.size:
+		case changed:
+			return fmt.Errorf("%w, after: %w", changedError(r.key), cause)
+		case err == nil:
 			r.start = r.pos
 			if !r.replace(body) {
 				return errors.Join(cause, body.Close())
 			}
 			return nil
-		case err == nil:
-			_ = body.Close()
-			fallthrough
-		case errors.Is(err, fs.ErrNotExist):
-			return fmt.Errorf("%w, after: %w", changedError(r.key), cause)
 		case r.ctx.Err() != nil:
 			return r.ctx.Err()
 		}
 		failure = fmt.Errorf("%w, and the download cannot be resumed: %w", cause, err)
 	}
 	return failure
+}
+
+// requestRest opens the rest of the range, or reports that the key no longer leads to the version.
+func (r *reader) requestRest() (body io.ReadCloser, changed bool, err error) {
+	body, o, err := r.driver.Get(r.ctx, r.key, &GetOptions{Offset: r.pos, Length: r.end - r.pos})
+	switch {
+	case err == nil && o.Version == r.version && o.Size == r.size:
+		return body, false, nil
+	case err == nil:
+		_ = body.Close()
+	case !errors.Is(err, fs.ErrNotExist):
+		return nil, false, err
+	}
+
+	if r.snapshot == nil {
+		return nil, true, nil
+	}
+	return r.snapshot.Open(r.pos, r.end), false, nil
 }
 
 // replace closes body and puts next in its place, unless the reader is closed.
@@ -170,7 +193,8 @@ func (r *reader) moveTo(offset int64) bool {
 	if !ok {
 		return false
 	}
-	if _, err := seeker.Seek(offset-r.start, io.SeekStart); err != nil {
+	// A wrapper may have read a header from body, so its offsets need not count from start.
+	if _, err := seeker.Seek(offset-r.pos, io.SeekCurrent); err != nil {
 		return false
 	}
 	r.pos = offset

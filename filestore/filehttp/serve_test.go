@@ -142,10 +142,19 @@ func TestOnlyHarmlessTypesAreInferred(t *testing.T) {
 	}
 }
 
+// streaming imitates a bucket, whose readers can only continue in sequence.
+type streaming struct{ filestore.Driver }
+
+func (d streaming) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	r, o, err := d.Driver.Get(ctx, key, opts)
+	return struct{ io.ReadCloser }{r}, o, err
+}
+
 // The attributes and the content of a range come from two requests.
 func TestChangeBeforeTheContentIsRequested(t *testing.T) {
 	plain := storeWith(t, &filestore.PutOptions{CacheControl: "max-age=5", Filename: "old"})
-	s, faults := filestoretest.NewFaults(plain)
+	bucket := filestore.Wrap(plain, func(d filestore.Driver) filestore.Driver { return streaming{d} })
+	s, faults := filestoretest.NewFaults(bucket)
 	h := filehttp.Handler(s, &filehttp.Options{Logger: slog.New(slog.DiscardHandler)})
 	onSecondCall := func(fn func() error) {
 		calls := 0

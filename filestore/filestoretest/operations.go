@@ -283,8 +283,11 @@ func seeking(t *testing.T, s *filestore.Store) {
 	_, err = f.ReadAt(part, 10)
 	require.ErrorIs(t, err, io.EOF)
 	put(t, s, "k.txt", "replaced!!")
-	_, err = f.ReadAt(part, 2)
-	require.ErrorIs(t, err, filestore.ErrPrecondition, "never a mixture of two versions")
+	if _, err = f.ReadAt(part, 3); err == nil {
+		require.Equal(t, "3456", string(part), "never a mixture of two versions")
+	} else {
+		require.ErrorIs(t, err, filestore.ErrPrecondition)
+	}
 	require.NoError(t, f.Close())
 	_, err = f.Read(part)
 	require.ErrorIs(t, err, fs.ErrClosed)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/internal/expect"
+	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
 // Open returns an empty store.
@@ -90,11 +91,13 @@ func (d *driver) Get(_ context.Context, key string, opts *filestore.GetOptions) 
 	if !ok {
 		return nil, filestore.Object{}, fs.ErrNotExist
 	}
-	part := o.content[min(opts.Offset, o.Size):]
+
+	start := min(opts.Offset, o.Size)
+	end := o.Size
 	if opts.Length > 0 {
-		part = part[:min(opts.Length, int64(len(part)))]
+		end = start + min(opts.Length, end-start)
 	}
-	return io.NopCloser(bytes.NewReader(part)), clone(o.Object), nil
+	return transfer.FromMemory(o.Version, o.content, start, end), clone(o.Object), nil
 }
 
 func (d *driver) Stat(_ context.Context, key string) (filestore.Object, error) {

@@ -1,7 +1,6 @@
 package sqlstore
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -10,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
 func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error) {
@@ -40,81 +40,15 @@ func (d *driver) Get(
 		end = start + min(opts.Length, end-start)
 	}
 	if r.Size > chunkSize {
-		body := &download{
-			ctx: ctx, db: d.db, version: r.Version, lease: newLease(r.Version),
-			size: r.Size, pos: start, end: end,
-		}
-		return io.NopCloser(body), r.Object, nil
+		v := &openVersion{ctx: ctx, db: d.db, version: r.Version, size: r.Size}
+		v.lease.Store(new(newLease(r.Version)))
+		return v.open(start, end), r.Object, nil
 	}
 	if int64(len(r.content)) != r.Size {
 		return nil, filestore.Object{}, fmt.Errorf("%w: the row has %d of %d bytes",
 			filestore.ErrCorrupt, len(r.content), r.Size)
 	}
-	return io.NopCloser(bytes.NewReader(r.content[start:end])), r.Object, nil
-}
-
-// A download reads a range of a file that is in chunks.
-type download struct {
-	ctx            context.Context
-	db             database
-	version        string // that Get returned
-	lease          lease  // of that version, or of a longer one that has its content now
-	size, pos, end int64
-	unread         []byte // the rest of the current chunk
-}
-
-func (d *download) Read(b []byte) (int, error) {
-	if d.pos >= d.end {
-		return 0, io.EOF
-	}
-	if len(d.unread) == 0 {
-		if err := d.fetch(); err != nil {
-			return 0, err
-		}
-	}
-	n := copy(b, d.unread)
-	d.unread, d.pos = d.unread[n:], d.pos+int64(n)
-	return n, nil
-}
-
-func (d *download) fetch() error {
-	n := d.pos / chunkSize
-	content, err := d.readChunk(n)
-	if err != nil {
-		return err
-	}
-	start := n * chunkSize
-	got, want := int64(len(content)), min(chunkSize, d.size-start)
-	if got < want || got > want && string(d.lease.version) == d.version {
-		return fmt.Errorf("%w: chunk %d has %d bytes", filestore.ErrCorrupt, n, got)
-	}
-	d.unread = content[d.pos-start : min(chunkSize, d.end-start)]
-	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
-	return nil
-}
-
-// readChunk returns chunk n. If an append has deleted it, the download moves to the longer version.
-func (d *download) readChunk(n int64) ([]byte, error) {
-	found, err := query(d.ctx, d.db, scanValue[[]byte],
-		`SELECT content FROM nines_file_chunks WHERE version=? AND n=?`, d.lease.version, n)
-	if err != nil {
-		return nil, err
-	}
-	if len(found) > 0 {
-		return found[0], nil
-	}
-	c, err := followLinks(d.ctx, d.db, d.lease.version, n)
-	if err == nil && c.content == nil { // A failover may have lost the append that it had followed.
-		c, err = followLinks(d.ctx, d.db, []byte(d.version), n)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if c.content == nil {
-		return nil, fmt.Errorf("%w: this version of the file is no longer stored", filestore.ErrPrecondition)
-	}
-	d.lease.version = c.version
-	return c.content, nil
+	return transfer.FromMemory(r.Version, r.content, start, end), r.Object, nil
 }
 
 func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {

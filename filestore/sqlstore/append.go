@@ -7,6 +7,7 @@ import (
 	"errors"
 	"hash"
 	"io/fs"
+	"time"
 
 	"github.com/nines-go/nines/filestore"
 )
@@ -49,15 +50,17 @@ func (p *predecessor) isPrefix() bool { return bytes.Equal(p.start.Sum(nil), p.S
 // If it fails or the process dies, the sweep deletes what is left after its hour.
 //
 // It runs within Put, so that writers cannot outrun it, and so that it does not interfere with the
-// caller's next SQLite transaction.
+// caller's next SQLite transaction. If release 0.1.3 may be reading the chunks, it leaves them to
+// the trimmer.
 func (d *driver) freePredecessor(ctx context.Context, old *predecessor, successor string) error {
 	if d.canary.keep {
 		return nil
 	}
-	safe, err := d.canary.survives(ctx)
-	if !safe {
+	m, err := readMarkers(ctx, d.db)
+	if !m.allFollowLinks && !m.othersRecord {
 		return err
 	}
+
 	// A failover can undo the append at any time, so each write checks the one before it.
 	version, link := []byte(old.Version), []byte(linkPrefix+successor)
 	linked, err := d.db.exec(ctx, `UPDATE nines_file_versions SET name=?,expires_us={now}+?
@@ -66,10 +69,20 @@ func (d *driver) freePredecessor(ctx context.Context, old *predecessor, successo
 	if !linked {
 		return err
 	}
+
 	// The chunks must stay on a server that cannot run the readers' recursive query.
 	const noChunk = -1
-	_, err = followLinks(ctx, d.db, []byte(successor), noChunk)
-	for n := int64(0); err == nil && n*chunkSize < old.Size; n += sweepBatch {
+	if _, err = followLinks(ctx, d.db, []byte(successor), noChunk); err != nil {
+		return err
+	}
+
+	chunks := (old.Size + chunkSize - 1) / chunkSize
+	if !m.allFollowLinks {
+		d.trimmer.add(keptCopy{version: old.Version, chunks: chunks, replaced: time.Now(), replacedMicros: m.now})
+		return nil
+	}
+
+	for n := int64(0); err == nil && n < chunks; n += sweepBatch {
 		_, err = d.db.paced(ctx, chunkSize, func() (bool, error) {
 			return d.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE version=? AND n<?
 				AND EXISTS (SELECT 1 FROM nines_file_versions v WHERE v.version=? AND v.name=?)`,

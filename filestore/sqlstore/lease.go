@@ -36,20 +36,24 @@ func (l *lease) renew(ctx context.Context, db database) error {
 	if time.Since(l.renewed) < renewInterval {
 		return nil
 	}
-	l.renewed = time.Now()
-	_, err := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
-		WHERE version=? AND expires_us>{now}`, leaseTime.Microseconds(), l.version)
+	_, err := l.extend(ctx, db)
 	return err
+}
+
+// extend restarts the lease, and reports whether it was still running.
+func (l *lease) extend(ctx context.Context, db database) (bool, error) {
+	l.renewed = time.Now()
+	return db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
+		WHERE version=? AND expires_us>{now}`, leaseTime.Microseconds(), l.version)
 }
 
 // A sweeper deletes unused chunks. Any number of them may work on one database.
 type sweeper struct {
-	db   database
-	log  *slog.Logger
-	keep bool // Config.KeepUnused
+	db  database
+	log *slog.Logger
 }
 
-func (s sweeper) run(ctx context.Context) {
+func (s sweeper) run(ctx context.Context, c *canary) {
 	for {
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
 			s.warn(err)
@@ -57,7 +61,7 @@ func (s sweeper) run(ctx context.Context) {
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
 		}
-		canary{s.db, s.keep}.tend(ctx, false)
+		c.tend(ctx, false)
 	}
 }
 

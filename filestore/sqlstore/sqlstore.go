@@ -73,15 +73,26 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	d := &driver{db: database{Table: table, bulk: make(chan time.Time, 1), writing: new(health.Progress)}, signer: cfg.Signer}
 	d.db.bulk <- time.Time{}
 	background := database{Table: table, bulk: d.db.bulk, writing: d.db.writing, background: true}
-	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default()), cfg.KeepUnused}
+	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default())}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
-	d.canary = canary{d.db, cfg.KeepUnused}
+	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter, added: make(chan struct{}, 1)}
+	d.canary = &canary{db: d.db, keep: cfg.KeepUnused}
+
 	// Other stores must know of this one before its first download.
 	tending, cancel := context.WithTimeout(ctx, canaryTimeout)
 	defer cancel()
 	d.canary.tend(tending, table.Created)
+	d.canary.db = background
+
 	d.open, d.stop = context.WithCancel(connbudget.Housekeeping(context.WithoutCancel(ctx)))
-	d.spawn(func() { d.sweeper.run(d.open) })
+	d.spawn(func() {
+		d.sweeper.run(d.open, d.canary)
+
+		closing, cancel := d.cleanupContext()
+		defer cancel()
+		d.canary.endSuspension(closing)
+	})
+	d.spawn(func() { d.trimmer.run(d.open) })
 	d.spawn(func() { d.meter.run(d.open) })
 	return filestore.New(d), nil
 }
@@ -90,7 +101,8 @@ type driver struct {
 	*meter
 	db      database
 	sweeper sweeper
-	canary  canary
+	trimmer *trimmer
+	canary  *canary
 	signer  filestore.Signer
 	open    context.Context // is housekeeping, and ends when Close is called
 

@@ -16,6 +16,9 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	pool.SetMaxOpenConns(16)
+	pool.SetMaxIdleConns(16)
+
 	db, err := nines.WrapDB(ctx, pool)
 	if err != nil {
 		log.Fatal(err)

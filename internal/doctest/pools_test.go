@@ -60,9 +60,6 @@ func TestExamplesLimitTheirPools(t *testing.T) {
 
 // isExample leaves out the chat, whose pool is a setting.
 func isExample(name string) bool {
-	if name == "filestore/sqlstore/example_test.go" || name == "jobs/jobspgx/example_test.go" {
-		return false // These set no limit yet.
-	}
 	if strings.HasSuffix(name, "_test.go") {
 		return strings.HasPrefix(path.Base(name), "example")
 	}

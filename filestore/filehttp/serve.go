@@ -8,8 +8,10 @@ import (
 	"maps"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/inflight"
 )
 
 // maxRanges limits the ranges in one request, since each may cost a request to the storage. A
@@ -95,7 +97,9 @@ func isConditional(r *http.Request) bool {
 // ServeFile is Serve for a file that the caller opens and closes. Use it to choose options from
 // the attributes, or to send your own error responses. An ETag that is already set on w is kept.
 // If the storage fails before the body, the status is 503. If it fails later and the download
-// cannot be resumed, the response ends short of its Content-Length.
+// cannot be resumed, the response ends short of its Content-Length. If middleware has removed that
+// header, the response is aborted. On a server that nines.Run does not run, give wrappers of w an
+// Unwrap method for that.
 //
 // Store.Open starts to download the whole object. For HEAD, a range or a conditional request, open
 // the file with Store.OpenLazy, as Serve does.
@@ -124,8 +128,18 @@ func serve(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Opti
 		return err
 	} else if err != nil {
 		logFailure(r, opts.Logger, err)
+		breakIfUnsized(w, r)
 	}
 	return nil
+}
+
+// breakIfUnsized breaks a response that has ended early, if middleware has removed the length by
+// which its client would notice that.
+func breakIfUnsized(w http.ResponseWriter, r *http.Request) {
+	if w.Header().Get("Content-Length") == "" {
+		inflight.Abort(r.Context())
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) // A wrapper may hide it.
+	}
 }
 
 func fail(w http.ResponseWriter, status int, message string) {

@@ -74,22 +74,29 @@ func TestARenewalBetweenShortCallsKeepsTheMutex(t *testing.T) {
 // A MySQL server keeps its identity when it becomes the master for a second time. The pool makes no
 // call while the other server is the master.
 func TestAFailbackIsObservedAgain(t *testing.T) {
-	for _, name := range []string{"m", "new"} {
+	const later = `(UNIX_TIMESTAMP()+1)*1000`
+	for name, write := range map[string]string{
+		"nothing":     ``,
+		"acquisition": `term=` + later + ` WHERE name='mutex:other'`,
+		"renewal":     `holder='live/1@3000', expires_us=(` + later + `+3000)*1000 WHERE name='mutex:other'`,
+		"sweep":       `term=` + later + `-10000 WHERE name='swept mutexes'`,
+	} {
 		t.Run(name, func(t *testing.T) {
-			simulatedOnEach(t, func(t *testing.T, open func() *sqlx.DB) {
+			simulatedOn(t, mariadbOf, func(t *testing.T, open func() *sqlx.DB) {
 				db := open()
-				require.NoError(t, request(t, db, "m", (*election.Mutex).Lock))
+				lock := (*election.Mutex).Lock
+				require.NoError(t, request(t, db, "m", lock))
+				require.NoError(t, request(t, db, "other", lock))
 
-				for range 2 {
-					db.MustExec(imitateFailover + `, term=term+3600000`)
-					db.MustExec(`UPDATE nines_lease_terms SET term=term+3600000`)
-					db.MustExec(`DELETE FROM nines_lease_beats WHERE name='mutex:new'`)
-					db.MustExec(`DELETE FROM nines_lease_terms WHERE name='mutex:new'`)
+				db.MustExec(imitateFailover)
+				require.ErrorIs(t, request(t, db, "m", lock), context.DeadlineExceeded)
+				time.Sleep(time.Hour)
 
-					require.ErrorIs(t, request(t, db, name, (*election.Mutex).Lock), context.DeadlineExceeded)
-					require.NoError(t, request(t, db, name, (*election.Mutex).Lock))
-					time.Sleep(time.Hour)
+				if write != "" {
+					db.MustExec(`UPDATE nines_lease_beats SET ` + write)
+					require.ErrorIs(t, request(t, db, "m", lock), context.DeadlineExceeded)
 				}
+				require.NoError(t, request(t, db, "m", lock))
 			})
 		})
 	}

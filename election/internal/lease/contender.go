@@ -185,7 +185,17 @@ func (c *Contender) read(ctx context.Context) (o observation, serverAge time.Dur
 	if o.Identity == core.Standby {
 		return o, 0, errStandby
 	}
-	return o, serverAge, nil
+	if c.Dialect != dialect.MySQL || serverAge < baseTTL {
+		return o, serverAge, nil
+	}
+
+	// A MySQL server keeps its identity when it becomes the master again, and an idle pool may have
+	// missed the other one.
+	written, err := c.lastForeignWrite(short, o.Identity)
+	if err != nil {
+		return o, 0, err
+	}
+	return o, sightings.noteForeignWrite(c.pool, o, written), nil
 }
 
 func (c *Contender) take(ctx context.Context) (*Grant, error) {

@@ -1,6 +1,8 @@
 package jobs_test
 
 import (
+	"crypto/rand"
+	"strings"
 	"testing"
 	"time"
 
@@ -56,8 +58,29 @@ func TestLastLinksAreRemovedBesideTheSecondRelease(t *testing.T) {
 
 		_, _, err := events.Drain(t.Context(), new(store.KeyWaiter)) // in case the wait has timed out
 		require.NoError(t, err)
+
+		if b.postgres() { // It takes no lock on the link, so the sweep repairs the job.
+			addNote(t, r, succeed, nil)
+			require.Equal(t, []int64{join}, b.stepOnce(r))
+			return
+		}
 		require.EqualValues(t, store.Ready, b.number(`SELECT state FROM nines_jobs WHERE id=?`, join))
 	})
+}
+
+func TestDependentJobsNeedNoUpdateOnLinks(t *testing.T) {
+	b := server(t)
+	first := b.put(b.runner(nil), "", nil)
+
+	role := "r" + strings.ToLower(rand.Text())
+	b.exec(`CREATE ROLE ` + role + ` LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO ` + role +
+		`; REVOKE UPDATE ON nines_job_waits FROM ` + role)
+	t.Cleanup(func() { b.exec(`DROP OWNED BY ` + role + `; DROP ROLE ` + role) })
+
+	r := b.runner(func(cfg *jobs.Config) { cfg.DB = open(t, b.driver, b.dsn+" user="+role) })
+	addNote(t, r, succeed, nil)
+	second := b.put(r, "", &jobs.EnqueueOptions{After: jobs.After(first)})
+	require.Equal(t, []int64{first, second}, append(b.stepOnce(r), b.stepOnce(r)...))
 }
 
 // One node removes a link while another has removed the other link and has not committed.

@@ -319,15 +319,16 @@ func (s Dependencies) firstLink() string {
 // keys.
 //
 // The second release deletes links without locking their job, so each side could see the link that
-// the other is deleting, and leave the job to it. A link therefore counts only once it is locked:
-// whoever deletes it later also sees this transaction's deletions.
+// the other is deleting, and leave the job to it. On MySQL, a link therefore counts only once it is
+// locked, so that a later deletion also sees this transaction's. PostgreSQL would require the UPDATE
+// privilege for that lock, so it leaves such a job to SweepStranded.
 func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (orders []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
 	where, args := s.hasID(ids)
 	jobs, err := collect(ctx, s, (*dependent).fields, `SELECT id, '', COALESCE(order_key,'') FROM {by_id} WHERE `+where+isLinked+`
-		AND (`+s.firstLink()+` {wait}) IS NULL`, args...)
+		AND (`+s.firstLink()+s.ifMySQL(` {wait}`, ``)+`) IS NULL`, args...)
 	var plain, ordered []int64
 	for _, j := range jobs {
 		if j.order == "" {

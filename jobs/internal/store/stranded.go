@@ -9,8 +9,8 @@ import (
 )
 
 // A job is stranded if it is Blocked, but no link or key leads to it. The second release removes
-// links without locking their job. If a release up to 0.1.4 removes the job's other links at that
-// moment, the job is left ForJobs without a link, or ForOrder without an order key.
+// links without locking their job. If another node removes the job's other links at that moment,
+// the job can be left ForJobs without a link, or ForOrder without an order key.
 
 // isStranded returns a condition on a job that uses no index of nines_jobs.
 func (s Dependencies) isStranded() string {

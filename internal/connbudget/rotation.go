@@ -7,8 +7,8 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// retryWait is how long RetryRefused waits for a connection of the pool.
-const retryWait = time.Second
+// retryWait is how long RetryRefused waits for a connection of the pool, including a slow login.
+const retryWait = 3 * time.Second
 
 // RefusesUser reports whether err may mean that the session's user has lost its rights. PostgreSQL
 // reports the tables of a schema that the user may not use as missing.

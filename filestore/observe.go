@@ -50,17 +50,7 @@ func (d *observed) Get(ctx context.Context, key string, opts *GetOptions) (io.Re
 		d.report("get", key, began, 0, err)
 		return nil, o, err
 	}
-
-	body := &observedReader{ReadCloser: r, d: d, key: key, began: began}
-	if seeker, ok := r.(io.Seeker); ok {
-		return observedSeeker{body, seeker}, o, nil
-	}
-	return body, o, nil
-}
-
-type observedSeeker struct {
-	*observedReader
-	io.Seeker
+	return &observedReader{ReadCloser: r, d: d, key: key, began: began}, o, nil
 }
 
 type observedReader struct {

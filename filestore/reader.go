@@ -193,8 +193,7 @@ func (r *reader) moveTo(offset int64) bool {
 	if !ok {
 		return false
 	}
-	// A wrapper may have read a header from body, so its offsets need not count from start.
-	if _, err := seeker.Seek(offset-r.pos, io.SeekCurrent); err != nil {
+	if _, err := seeker.Seek(offset-r.start, io.SeekStart); err != nil {
 		return false
 	}
 	r.pos = offset

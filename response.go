@@ -21,7 +21,6 @@ type response struct {
 	draining   *atomic.Bool
 	method     string
 	classifier inflight.Classifier
-	outcome    *inflight.Outcome
 
 	mu        sync.Mutex
 	started   bool          // the header has been written
@@ -34,7 +33,7 @@ type response struct {
 }
 
 func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, draining *atomic.Bool) *response {
-	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method, outcome: new(inflight.Outcome)}
+	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method}
 	res.classifier, res.kind = inflight.Classify(r)
 	return res
 }
@@ -95,23 +94,19 @@ func (w *response) release() {
 func (w *response) finish() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.startLocked(http.StatusOK)
-	if w.truncated || w.outcome.Aborted() {
-		// The response may have been a stalled or cut download, which must not look complete.
+	w.startLocked()
+	if w.truncated {
+		// The response may have been a stalled download, which must not look complete.
 		panic(http.ErrAbortHandler)
 	}
 }
 
 // startLocked completes and classifies the header just before it is written.
-func (w *response) startLocked(status int) {
+func (w *response) startLocked() {
 	if w.started || w.released {
 		return
 	}
 	w.started = true
-	if status < http.StatusBadRequest {
-		w.outcome.Succeed()
-	}
-
 	header := w.Header()
 	if w.draining.Load() && w.method != http.MethodConnect {
 		header.Set("Connection", "close") // HTTP/2 sends GOAWAY instead
@@ -123,7 +118,7 @@ func (w *response) startLocked(status int) {
 func (w *response) beginWrite(flush bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.startLocked(http.StatusOK)
+	w.startLocked()
 	w.writing++
 	if flush {
 		w.kind = w.onFlush
@@ -142,13 +137,18 @@ func (w *response) WriteHeader(status int) {
 	if status == http.StatusSwitchingProtocols {
 		w.released = true
 	} else if status >= http.StatusOK {
-		w.startLocked(status)
+		w.startLocked()
 	}
 	w.mu.Unlock()
 	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *response) Write(p []byte) (int, error) {
+	if inflight.IsAbort(p) {
+		inflight.FailWrites(w.ResponseWriter)
+		return 0, nil
+	}
+
 	w.beginWrite(false)
 	defer w.endWrite()
 	return w.ResponseWriter.Write(p)

@@ -215,7 +215,7 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	// The request is changed in place, because net/http stores trailers in the original and removes
 	// the temporary files of its MultipartForm.
-	*r = *r.WithContext(inflight.WithInterrupt(ctx, interrupted, &h.draining, res.outcome))
+	*r = *r.WithContext(inflight.WithInterrupt(ctx, interrupted, &h.draining))
 	h.next.ServeHTTP(res.writer(), r)
 	res.finish()
 }

@@ -74,8 +74,7 @@ const (
 // While no leader accepts a request, the request waits. After ProxyOptions.Timeout it gets status
 // 503, and has not run. A request that may have run is never sent again, whatever its method. If its
 // response is lost, it gets status 502, or is aborted if the response has begun. That also holds
-// under middleware that recovers from panics. On a server that nines.Run does not run, give wrappers
-// of the http.ResponseWriter an Unwrap method for that.
+// under middleware that recovers from panics, within the limits in docs/stateful-servers.md.
 //
 // The options may be nil. Proxy panics if handler is nil, an option is invalid, or the Elector
 // already has a proxy of this name.

@@ -117,6 +117,7 @@ type leaderResponse struct {
 
 	mu            sync.Mutex
 	started       bool // the header has been written
+	passedOn      bool // a status or a write has reached ResponseWriter
 	kind, onFlush inflight.Kind
 	interrupted   bool // the request's context has ended with the leadership
 	truncated     bool // the response may be incomplete because of that
@@ -168,12 +169,19 @@ func (w *leaderResponse) finish() {
 	switch {
 	case hijacked:
 	case w.truncated:
+		if !w.passedOn { // Middleware that recovers would send the default status of 200.
+			w.sendInterrupted()
+		}
 		linkhttp.Abort(w.ResponseWriter, w.request)
 	case w.interrupted && !w.started: // The default status of 200 would claim success.
-		http.Error(w.ResponseWriter, "election: the leadership ended during the request, which may have run", http.StatusBadGateway)
+		w.sendInterrupted()
 	case w.from.NeedsFlush(w.Header(), w.request):
 		w.Flush()
 	}
+}
+
+func (w *leaderResponse) sendInterrupted() {
+	http.Error(w.ResponseWriter, "election: the leadership ended during the request, which may have run", http.StatusBadGateway)
 }
 
 // begin notes that the response has started, and writes its header if status is not 0. It returns
@@ -182,6 +190,7 @@ func (w *leaderResponse) begin(status int, flush bool) error {
 	w.mu.Lock()
 	first, cut := !w.started && !w.released, w.cut
 	w.started = true
+	w.passedOn = w.passedOn || !cut || status != 0
 	if first {
 		w.kind, w.onFlush = w.classifier.Kinds(w.Header())
 	}

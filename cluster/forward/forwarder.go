@@ -96,7 +96,7 @@ func validate(node *cluster.Node, name string, handler http.Handler) error {
 //     known. A response that has begun is aborted instead, by a panic with http.ErrAbortHandler, so
 //     call Serve on the goroutine of the request. If the context of r does not come from an
 //     http.Server, there is no panic. Serve also breaks the response itself, because middleware may
-//     recover. On a server that nines.Run does not run, give wrappers of w an Unwrap method for that.
+//     recover. docs/stateful-servers.md lists the middleware under which it cannot.
 //   - 503 if either node is at its limit, or the node is out of reach but not known to be gone. Serve
 //     waits up to 10 s for a link that is down. The request has not run.
 //   - 508 if the request comes from this forwarder's handler on that node, and so goes in a circle.

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/inflight"
@@ -97,9 +96,8 @@ func isConditional(r *http.Request) bool {
 // ServeFile is Serve for a file that the caller opens and closes. Use it to choose options from
 // the attributes, or to send your own error responses. An ETag that is already set on w is kept.
 // If the storage fails before the body, the status is 503. If it fails later and the download
-// cannot be resumed, the response ends short of its Content-Length. If middleware has removed that
-// header, the response is aborted. On a server that nines.Run does not run, give wrappers of w an
-// Unwrap method for that.
+// cannot be resumed, the response ends short of its Content-Length. Under gin's gzip, which removes
+// that header, it is aborted. Other middleware that compresses can make it look complete.
 //
 // Store.Open starts to download the whole object. For HEAD, a range or a conditional request, open
 // the file with Store.OpenLazy, as Serve does.
@@ -137,8 +135,7 @@ func serve(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Opti
 // which its client would notice that.
 func breakIfUnsized(w http.ResponseWriter, r *http.Request) {
 	if w.Header().Get("Content-Length") == "" {
-		inflight.Abort(r.Context())
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) // A wrapper may hide it.
+		inflight.Abort(w, r)
 	}
 }
 

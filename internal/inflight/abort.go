@@ -1,27 +1,70 @@
 package inflight
 
 import (
-	"context"
-	"sync/atomic"
+	"io"
+	"net/http"
+	"reflect"
+	"time"
 )
 
-// An Outcome lets a handler have its response aborted by the server, outside all middleware. It
-// does not refer to the response, because a WebSocket keeps its request's context.
-type Outcome struct{ succeeding, aborted atomic.Bool }
+// abortSignal is an empty write. It reaches Run's writer only through wrappers that pass the body on.
+var abortSignal = make([]byte, 0, 1)
 
-// Succeed notes that the response has begun, with a status that is not an error.
-func (o *Outcome) Succeed() { o.succeeding.Store(true) }
+// IsAbort reports whether a write of p is Abort's request to break the response.
+func IsAbort(p []byte) bool {
+	return len(p) == 0 && cap(p) == 1 && &p[:1][0] == &abortSignal[:1][0]
+}
 
-// Aborted reports whether the server must break the response when the handler has returned.
-func (o *Outcome) Aborted() bool { return o.aborted.Load() }
+// Abort makes a response that has begun fail for its client, if what was written to w is certain to
+// be that response. Middleware that holds the body back may send another one, and its connection
+// may already serve the next request. So neither Unwrap nor the context of r proves anything.
+func Abort(w http.ResponseWriter, r *http.Request) {
+	value := reflect.Indirect(reflect.ValueOf(w))
+	switch value.Type().PkgPath() {
+	case "net/http", "golang.org/x/net/http2":
+		FailWrites(w)
+		return
 
-// Abort marks the response of the request of ctx as incomplete, and reports whether the request has
-// an Outcome. It leaves a response alone that has not begun as a success: middleware that buffers,
-// such as http.TimeoutHandler, may send its own in place of the incomplete one.
-func Abort(ctx context.Context) bool {
-	r, ok := ctx.Value(interruptKey{}).(*request)
-	if ok && r.outcome.succeeding.Load() {
-		r.outcome.aborted.Store(true)
+	// The wrappers of these packages never replace a response.
+	case "github.com/gin-gonic/gin",
+		"github.com/gin-contrib/gzip",
+		"github.com/nines-go/nines",
+		"github.com/nines-go/nines/cluster/forward",
+		"github.com/nines-go/nines/election":
+		if inner, ok := embeddedWriter(value); ok {
+			Abort(inner, r)
+			return
+		}
 	}
-	return ok
+
+	if underRun := Interrupt(r.Context()) != nil; underRun {
+		_, _ = w.Write(abortSignal)
+	}
+}
+
+// embeddedWriter returns the writer inside a wrapper. That of gin's gzip has no Unwrap method.
+func embeddedWriter(wrapper reflect.Value) (http.ResponseWriter, bool) {
+	if wrapper.Kind() != reflect.Struct {
+		return nil, false
+	}
+
+	field := wrapper.FieldByName("ResponseWriter")
+	if !field.IsValid() {
+		return nil, false
+	}
+	return reflect.TypeAssert[http.ResponseWriter](field)
+}
+
+// FailWrites makes a server's own writer send nothing more.
+func FailWrites(w http.ResponseWriter) {
+	control := http.NewResponseController(w)
+	if control.SetWriteDeadline(time.Unix(1, 0)) != nil {
+		return // It may belong to http.TimeoutHandler, which buffers.
+	}
+
+	// Middleware can clear the deadline of an HTTP/1 connection, but a failed write is final.
+	if _, http1 := w.(http.Hijacker); http1 {
+		_, _ = io.WriteString(w, "\n")
+		_ = control.Flush()
+	}
 }

@@ -1,5 +1,5 @@
-// Package inflight tells the calls of an HTTP request that their server is shutting down, and tells
-// the server that a response is incomplete.
+// Package inflight tells the calls of an HTTP request that their server is shutting down, and breaks
+// responses that are incomplete.
 package inflight
 
 import (
@@ -14,14 +14,13 @@ type interruptKey struct{}
 type request struct {
 	interrupt context.Context
 	draining  *atomic.Bool
-	outcome   *Outcome
 }
 
 // WithInterrupt returns a copy of an HTTP request's context that carries interrupt. The server
 // sets draining when it wants no more requests, and cancels interrupt if it shuts down while the
-// request is in flight. It reads outcome when the handler has returned.
-func WithInterrupt(ctx, interrupt context.Context, draining *atomic.Bool, outcome *Outcome) context.Context {
-	return context.WithValue(ctx, interruptKey{}, &request{interrupt, draining, outcome})
+// request is in flight.
+func WithInterrupt(ctx, interrupt context.Context, draining *atomic.Bool) context.Context {
+	return context.WithValue(ctx, interruptKey{}, &request{interrupt, draining})
 }
 
 // Draining reports whether ctx belongs to a request whose server wants no more of them.

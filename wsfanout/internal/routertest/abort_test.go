@@ -114,6 +114,76 @@ func TestMiddlewareReplacesACutResponse(t *testing.T) {
 	}
 }
 
+// holding is the writer of middleware that holds the body back.
+type holding struct{ http.ResponseWriter }
+
+func (w holding) Write(b []byte) (int, error) { return len(b), nil }
+func (w holding) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func TestCutAttemptLeavesThePageAlone(t *testing.T) {
+	attempt := underGin(http.HandlerFunc(linkhttp.Abort))
+	for _, protocol := range protocols {
+		for _, withRun := range []bool{false, true} {
+			late := make(chan func(), 2)
+			late <- func() {}
+			f := startFront(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				io.WriteString(w, "a ")
+				attempt.ServeHTTP(httptest.NewRecorder(), r)
+				attempt.ServeHTTP(holding{w}, r)
+
+				// An attempt of the connection's previous request is cut only now.
+				(<-late)()
+				late <- func() {
+					defer func() { _ = recover() }()
+					linkhttp.Abort(holding{w}, r)
+				}
+				io.WriteString(w, "page")
+			}), protocol, withRun)
+
+			for range 2 {
+				require.Equal(t, "a page", must(f.download(t, nil)))
+			}
+		}
+	}
+}
+
+func TestAbortBeforeGinSendsTheHeader(t *testing.T) {
+	cut := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusOK)
+		linkhttp.Abort(w, r)
+	})
+	eachFront(t, "header only", cut, func(t *testing.T, f front) {
+		_, err := f.download(t, nil)
+		require.Error(t, err)
+	})
+}
+
+func TestRequestCutBeforeItsResponseGets502(t *testing.T) {
+	leader := startNode(t, t.TempDir()+"/app.db", "")
+	timing.Eventually(t, leader.elector.IsLeader)
+
+	cutOff := make(chan struct{})
+	proxy := leader.elector.Proxy(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		leader.stop()
+		<-cutOff
+	}), &election.ProxyOptions{Name: "late"})
+
+	w := deadlineRecorder{httptest.NewRecorder(), cutOff}
+	proxy.ServeHTTP(w, httptest.NewRequest("POST", "/", nil))
+	require.Equal(t, http.StatusBadGateway, w.Code)
+}
+
+// A deadlineRecorder closes expired when its request is cut off.
+type deadlineRecorder struct {
+	*httptest.ResponseRecorder
+	expired chan struct{}
+}
+
+func (w deadlineRecorder) SetReadDeadline(time.Time) error {
+	close(w.expired)
+	return nil
+}
+
 type node struct {
 	*ha.App
 	elector                   *election.Elector
@@ -169,18 +239,18 @@ func underGin(next http.Handler) http.Handler {
 }
 
 // withoutUnwrap imitates recovering middleware that is older than http.ResponseController.
-func withoutUnwrap(next http.Handler, hijacks bool) http.Handler {
+func withoutUnwrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() { _ = recover() }()
 
-		if hijacker, ok := w.(http.Hijacker); ok && hijacks {
-			next.ServeHTTP(struct {
-				http.ResponseWriter
-				http.Hijacker
-			}{w, hijacker}, r)
-		} else {
-			next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
-		}
+		next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+	})
+}
+
+func clearingDeadline(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(w, r)
+		http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	})
 }
 
@@ -195,11 +265,11 @@ func eachFront(t *testing.T, name string, hop http.Handler, test func(*testing.T
 			needsRun bool
 		}{
 			{"gin", underGin(hop), false},
-			{"gin with gzip", stacks["gin"](hop, time.Hour), true},
+			{"gin with gzip", stacks["gin"](hop, time.Hour), false},
 			{"chi", stacks["chi"](hop, time.Hour), false},
 			{"echo", stacks["echo"](hop, time.Hour), false},
-			{"only Hijack", withoutUnwrap(hop, true), protocol == "HTTP2"},
-			{"no methods", withoutUnwrap(hop, false), true},
+			{"deadline cleared", clearingDeadline(underGin(hop)), false},
+			{"no methods", withoutUnwrap(hop), true},
 		} {
 			name := name + "/" + protocol + "/" + c.name
 			t.Run(name+"/Run", func(t *testing.T) { test(t, startFront(t, c.handler, protocol, true)) })

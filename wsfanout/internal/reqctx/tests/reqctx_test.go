@@ -28,7 +28,7 @@ func TestDetachAcceptsValuesOfOtherNinesPackages(t *testing.T) {
 		"dbrouter.WithSession":   session,
 		"dbrouter.UseMaster":     dbrouter.UseMaster(t.Context()),
 		"dbrouter.Stale":         dbrouter.Stale(t.Context(), time.Second),
-		"inflight.WithInterrupt": inflight.WithInterrupt(t.Context(), t.Context(), nil, nil),
+		"inflight.WithInterrupt": inflight.WithInterrupt(t.Context(), t.Context(), nil),
 	} {
 		t.Run(name, func(t *testing.T) {
 			detached, obstacle := reqctx.Detach(ctx)

@@ -1,14 +1,13 @@
-package filehttp_test
+package routertest_test
 
 import (
-	"compress/gzip"
 	"context"
 	"io"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -26,37 +25,14 @@ func (d halfCorrupt) Get(ctx context.Context, key string, opts *filestore.GetOpt
 	return io.NopCloser(io.MultiReader(half, iotest.ErrReader(filestore.ErrCorrupt))), o, err
 }
 
-// compressing is the writer of a gzip middleware.
-type compressing struct {
-	http.ResponseWriter
-	body *gzip.Writer
-}
-
-func (w compressing) Write(b []byte) (int, error) { return w.body.Write(b) }
-func (w compressing) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-func (w compressing) WriteHeader(status int) {
-	w.Header().Del("Content-Length")
-	w.Header().Set("Content-Encoding", "gzip")
-	w.ResponseWriter.WriteHeader(status)
-}
-
 func TestCutDownloadFailsUnderCompression(t *testing.T) {
 	store := filestore.Wrap(memstore.Open(), func(d filestore.Driver) filestore.Driver { return halfCorrupt{d} })
 	_, err := store.WriteFile(t.Context(), "export.csv", make([]byte, 1<<20), nil)
 	require.NoError(t, err)
 
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body := gzip.NewWriter(w)
-		defer body.Close()
-		filehttp.Serve(compressing{w, body}, r, store, "export.csv", &filehttp.Options{Logger: slog.New(slog.DiscardHandler)})
-	}))
-	defer server.Close()
-
-	res, err := server.Client().Get(server.URL)
-	if err == nil {
-		defer res.Body.Close()
-		_, err = io.ReadAll(res.Body)
-	}
+	serve := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		filehttp.Serve(w, r, store, "export.csv", &filehttp.Options{Logger: slog.New(slog.DiscardHandler)})
+	})
+	_, err = startFront(t, stacks["gin"](serve, time.Hour), "HTTP1", false).download(t, nil)
 	require.Error(t, err, "half of the file looks complete")
 }

@@ -29,7 +29,7 @@ type response struct {
 	writing   int           // calls in progress
 	active    bool          // a call has ended since the last check
 	released  bool          // the handler has returned or taken over the connection
-	truncated bool          // it was ended for its silence
+	truncated bool          // it was ended for its silence, or aborted
 }
 
 func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, draining *atomic.Bool) *response {
@@ -143,9 +143,18 @@ func (w *response) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
+// abort breaks the response now, and again in finish, because middleware may clear the deadline.
+func (w *response) abort() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.truncated = true
+	inflight.FailWrites(w.ResponseWriter)
+}
+
 func (w *response) Write(p []byte) (int, error) {
 	if inflight.IsAbort(p) {
-		inflight.FailWrites(w.ResponseWriter)
+		w.abort()
 		return 0, nil
 	}
 

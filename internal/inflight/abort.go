@@ -1,7 +1,6 @@
 package inflight
 
 import (
-	"io"
 	"net/http"
 	"reflect"
 	"time"
@@ -25,10 +24,13 @@ func Abort(w http.ResponseWriter, r *http.Request) {
 		FailWrites(w)
 		return
 
+	case "github.com/nines-go/nines":
+		_, _ = w.Write(abortSignal)
+		return
+
 	// The wrappers of these packages never replace a response.
 	case "github.com/gin-gonic/gin",
 		"github.com/gin-contrib/gzip",
-		"github.com/nines-go/nines",
 		"github.com/nines-go/nines/cluster/forward",
 		"github.com/nines-go/nines/election":
 		if inner, ok := embeddedWriter(value); ok {
@@ -55,16 +57,9 @@ func embeddedWriter(wrapper reflect.Value) (http.ResponseWriter, bool) {
 	return reflect.TypeAssert[http.ResponseWriter](field)
 }
 
-// FailWrites makes a server's own writer send nothing more.
+// FailWrites makes a server's own writer send nothing more. It attempts no write, because over TLS
+// the client would then report a corrupt record instead of an early end.
 func FailWrites(w http.ResponseWriter) {
-	control := http.NewResponseController(w)
-	if control.SetWriteDeadline(time.Unix(1, 0)) != nil {
-		return // It may belong to http.TimeoutHandler, which buffers.
-	}
-
-	// Middleware can clear the deadline of an HTTP/1 connection, but a failed write is final.
-	if _, http1 := w.(http.Hijacker); http1 {
-		_, _ = io.WriteString(w, "\n")
-		_ = control.Flush()
-	}
+	// The writer of http.TimeoutHandler, which buffers, has no deadline.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 }

@@ -268,7 +268,7 @@ func eachFront(t *testing.T, name string, hop http.Handler, test func(*testing.T
 			{"gin with gzip", stacks["gin"](hop, time.Hour), false},
 			{"chi", stacks["chi"](hop, time.Hour), false},
 			{"echo", stacks["echo"](hop, time.Hour), false},
-			{"deadline cleared", clearingDeadline(underGin(hop)), false},
+			{"deadline cleared", clearingDeadline(underGin(hop)), true},
 			{"no methods", withoutUnwrap(hop), true},
 		} {
 			name := name + "/" + protocol + "/" + c.name

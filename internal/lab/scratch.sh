@@ -2,7 +2,8 @@
 # not wait for a disk, if it has room for a whole run and lets this user write and run a program.
 # Otherwise, and with NINES_DISK=1, it is the temporary directory.
 
-# A margin above the most that a whole run uses. CONTRIBUTING.md repeats this number.
+# On two cores, make test peaks at 1.3 GiB and make test-all at 2.4 GiB. More cores need more.
+# CONTRIBUTING.md repeats this number.
 needed_mib=4096
 
 has_room() {

@@ -110,7 +110,11 @@ func TestPowerLossOfHubsAndServerIsAGap(t *testing.T) {
 	losePower()
 	hub := startHub(t, m.ClientURL(), natsbroker.Config{})
 	early := resume(t, hub, cursors)
-	publish(t, hub, "d", "e", "f")
+	// Messages that the hub reads together share one gap, so each waits for the gap before it.
+	for i, id := range []string{"d", "e", "f"} {
+		timing.Eventually(t, func() bool { return len(early.Gaps()) > i }, "the gap before %s", id)
+		publish(t, hub, id)
+	}
 	late := resume(t, hub, cursors)
 	for _, l := range []*wsfanouttest.Listener{early, late} {
 		timing.Eventually(t, func() bool { return slices.Contains(ids(l), "f") }, "the message after the reused positions")

@@ -19,7 +19,11 @@ type DB struct {
 	*sql.DB
 	dialect dialect.Dialect
 	router  serving.RoutedConn // nil for an ordinary pool
+	pairing
 }
+
+// pairing lets package ha give a DB a second pool for background work.
+type pairing = connbudget.Pairing
 
 // WrapDB adapts a plain *sql.DB for jobs, election and cluster.SQLDiscovery. A *sqlx.DB or a
 // *dbrouter.Master needs no adapter.
@@ -79,8 +83,8 @@ func (db *DB) Check(ctx context.Context) error {
 	if db.router != nil || db.dialect == dialect.SQLite {
 		return nil
 	}
-	ctx, done := connbudget.Background(ctx, db)
-	defer done()
+
+	ctx = connbudget.OnProgramPool(connbudget.Poll(ctx))
 	pool := connbudget.Pool{DB: db, Dialect: db.dialect, Part: "check"}
 	// A proxy may respond to a ping by itself.
 	if err := connbudget.QueryRow(ctx, pool, "SELECT 1").Scan(new(int)); err != nil {

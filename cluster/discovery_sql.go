@@ -52,7 +52,7 @@ type sqlTable struct {
 // SQLDiscovery keeps one row per process in the table ClusterDiscovery, which it creates on first
 // use. A row is renewed at least every minute, and deleted when its process ends or after 30
 // minutes without renewal. All times come from the database's clock.
-func SQLDiscovery(db DB) Discovery { return &sqlTable{db: db} }
+func SQLDiscovery(db DB) Discovery { return &sqlTable{db: connbudget.BackgroundOf(db)} }
 
 func (t *sqlTable) validate() error {
 	if nilcheck.IsNil(t.db) {
@@ -156,7 +156,7 @@ func (t *sqlTable) Seeds(ctx context.Context, clusterName string) ([]Entry, erro
 	if err := t.prepare(ctx); err != nil {
 		return nil, fmt.Errorf("cluster: discovery table: %w", err)
 	}
-	defer connbudget.AdmitNext(ctx, t.db)()
+	ctx = connbudget.UrgentPoll(ctx)
 	query := t.d.Rebind(`SELECT id, type, clustername, hostname, gossipport, port, createat, lastpingat FROM ClusterDiscovery WHERE type=? AND clustername=? AND lastpingat>` + t.now() + `-? ORDER BY lastpingat DESC, id`)
 	args := []any{entryType, clusterName, staleAfter.Milliseconds()}
 	var entries []Entry

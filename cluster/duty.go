@@ -12,7 +12,7 @@ func init() {
 	duty.Of = func(node, db any, name string) duty.Duty {
 		if outer, ok := node.(interface{ embedded() *Node }); ok && db != nil {
 			n := outer.embedded()
-			if t, ok := n.cfg.Discovery.(*sqlTable); ok && connbudget.Key(t.db) == connbudget.Key(db) {
+			if t, ok := n.cfg.Discovery.(*sqlTable); ok && connbudget.Key(t.db) == connbudget.Key(connbudget.BackgroundOf(db)) {
 				return sharedPoll{n, name}
 			}
 		}

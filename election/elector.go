@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lifecycle"
 )
@@ -99,6 +100,8 @@ func New(cfg Config) (*Elector, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	cfg.DB = connbudget.BackgroundOf(cfg.DB) // Fences run in the caller's transaction.
 	e := &Elector{
 		cfg: cfg, dialect: d, clock: clock{start: time.Now()}, timeouts: timeouts{lease: cfg.TTL},
 		wakeup: make(chan struct{}, 1), events: make(chan core.Event, 64), quit: make(chan struct{}), changed: make(chan struct{}),

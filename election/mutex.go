@@ -83,7 +83,8 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	if nilcheck.IsNil(db) {
 		bad("db", "nil", "pass an open database")
 	} else {
-		m.d, m.pool = driverOf(db, bad), connbudget.Key(db)
+		m.d = driverOf(db, bad)
+		m.pool = connbudget.Key(connbudget.BackgroundOf(db))
 	}
 	if name == "" {
 		bad("name", `""`, "give the mutex a name")

@@ -29,6 +29,17 @@ var ErrStarted = errors.New("the App has started or is closed: make this call be
 
 // Options are the optional settings of Open.
 type Options struct {
+	// BackgroundDB is a second pool on the same database, for the library's leases, heartbeats, links,
+	// polls, sweeps and checks. A busy application then cannot stop those, and they cannot take its
+	// connections. What a request or a worker calls stays on the pool that is passed to Open, which by
+	// default serves both.
+	//
+	// Give it the same user, a limit of eight connections (six suffice with NoLinks) and no other work,
+	// and close it after Serve or Run. Beside a router, open a second router with the same masters, and
+	// pass its Master().DB(). Open refuses a pool that is too small, or that reaches another server,
+	// database or schema. On SQLite it stays unused.
+	BackgroundDB *sql.DB
+
 	// ClusterAddr is where this node listens for its peers on TCP and UDP, such as ":8074". Links
 	// then use the database only while TCP fails. By default the node opens no port, and a hop
 	// between nodes takes milliseconds instead of microseconds.
@@ -74,7 +85,7 @@ type Options struct {
 // An App holds the parts of one process. Use Open to get one.
 type App struct {
 	db     *nines.DB
-	source any // the *nines.DB or the *dbrouter.Router, whichever reports the database's health
+	pools  []any // the parts that report the database's health, which the program closes
 	node   *cluster.Node
 	values *kv.Store
 	broker wsfanout.Broker
@@ -108,8 +119,13 @@ type App struct {
 // schema. A SQLite database needs a file, and a busy timeout unless one connection is its only user.
 func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string, opts *Options) (*App, error) {
 	o := *cmp.Or(opts, new(Options))
-	a := &App{broker: o.Broker, log: cmp.Or(o.Logger, slog.Default()), created: map[string]any{}}
-	a.migrateTTL = cmp.Or(o.MigrateTTL, defaultMigrateTTL)
+	a := &App{
+		broker:     o.Broker,
+		log:        cmp.Or(o.Logger, slog.Default()),
+		created:    map[string]any{},
+		migrateTTL: cmp.Or(o.MigrateTTL, defaultMigrateTTL),
+	}
+
 	var err error
 	switch {
 	case db == nil:
@@ -123,22 +139,39 @@ func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string
 	case a.migrateTTL < time.Second || a.migrateTTL > 5*time.Minute:
 		err = fmt.Errorf("Options.MigrateTTL is %v: use 1s to 5m, or 0 for %v", o.MigrateTTL, defaultMigrateTTL)
 	default:
-		if err = a.connect(ctx, db, o.WaitForDatabase); err == nil {
-			err = a.createNode(ctx, name, o)
-		}
+		err = a.open(ctx, db, name, o)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ha: open: %w", withRemedy(err))
 	}
-	a.parts = []any{a.node, a.values}
 	return a, nil
+}
+
+// open connects the pools, and creates the parts that every App has.
+func (a *App) open(ctx context.Context, db any, name string, o Options) error {
+	if err := a.connect(ctx, db, o.WaitForDatabase); err != nil {
+		return err
+	}
+	if o.BackgroundDB != nil {
+		if err := a.connectBackground(ctx, o); err != nil {
+			return fmt.Errorf("Options.BackgroundDB: %w", err)
+		}
+	}
+
+	if err := a.createNode(ctx, name, o); err != nil {
+		return err
+	}
+	a.parts = []any{a.node, a.values}
+	return nil
 }
 
 func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err error) {
 	pool, _ := db.(*sql.DB)
-	if router, ok := db.(*dbrouter.Router); ok {
-		pool, a.source = router.Master().DB(), router
+	router, routed := db.(*dbrouter.Router)
+	if routed {
+		pool = router.Master().DB()
 	}
+
 	if wait > 0 {
 		if err := awaitMaster(ctx, pool, wait, a.log); err != nil {
 			return err
@@ -147,11 +180,17 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 	if a.db, err = nines.WrapDB(ctx, pool); err != nil {
 		return err
 	}
-	a.source = cmp.Or[any](a.source, a.db)
+
+	if routed {
+		a.pools = []any{router}
+	} else {
+		a.pools = []any{a.db}
+	}
+
 	if a.isSQLite() {
 		return a.checkSQLite(ctx)
 	}
-	settings, err := dbsettings.Read(ctx, a.db, dialect.Dialect(a.db.DriverName()))
+	settings, err := dbsettings.Read(ctx, a.db, dialectOf(a.db))
 	for _, warning := range settings.Warnings() {
 		a.log.Warn("ha: a setting of the database breaks some parts", "problem", warning)
 	}
@@ -225,7 +264,8 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 
 func (a *App) noLinks() bool { return serving.Of(a.node).Unlinked() }
 
-// DB returns the master database, in the form that the Config of every part accepts.
+// DB returns the master database, in the form that the Config of every part accepts. Its own
+// methods use the application's pool. A part that is given it also uses Options.BackgroundDB.
 func (a *App) DB() *nines.DB { return a.db }
 
 // Node returns this process's node, for membership and messages.
@@ -238,7 +278,7 @@ func (a *App) Values() *kv.Store { return a.values }
 func (a *App) Parts() []any {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Concat([]any{a.source}, a.parts)
+	return slices.Concat(a.pools, a.parts)
 }
 
 // Add has the App run, check and stop the program's own parts, such as a func(context.Context) error

@@ -52,3 +52,38 @@ func TestSmallPgxpoolStillServesTheApplication(t *testing.T) {
 		})
 	}
 }
+
+func TestLockedJobTableHasTwoWaitersOnANode(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, driver, dsn string) {
+		ctx, admin := timing.Context(t), newPool(t, driver, dsn)
+		app := open(t, limitedPool(t, driver, dsn, 16), nil)
+		awaitTick := runEveryPart(t, app)
+		awaitTick()
+
+		lock, unlock := `BEGIN; LOCK TABLE nines_jobs`, `ROLLBACK`
+		count := `SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND wait_event_type='Lock'`
+		if driver == "mysql" {
+			lock, unlock = `LOCK TABLES nines_jobs WRITE`, `UNLOCK TABLES`
+			count = `SELECT count(*) FROM ` + lab.ProcessList + ` WHERE db=DATABASE() AND state LIKE 'Waiting for table%'`
+		}
+		waiters := func() (n int) {
+			require.NoError(t, admin.QueryRow(count).Scan(&n))
+			return n
+		}
+		locker := must(admin.Conn(ctx))
+		defer locker.Close()
+		must(locker.ExecContext(ctx, lock))
+		defer locker.ExecContext(ctx, unlock)
+		timing.Eventually(t, func() bool { return waiters() >= 2 })
+
+		// All loops become due while the check waits behind them.
+		short, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		require.Error(t, must(app.Jobs(nil)).Check(short))
+		require.Equal(t, 2, waiters())
+		require.NoError(t, app.DB().Check(ctx), "the other parts go on")
+
+		must(locker.ExecContext(ctx, unlock))
+		awaitTick()
+	})
+}

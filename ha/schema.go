@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/filestore/sqlstore"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/serving"
@@ -104,7 +105,7 @@ func createAndTry(ctx context.Context, db cluster.DB, name string, files fs.FS, 
 	if err := migrate.Apply(ctx, db, name, files); err != nil {
 		return err
 	}
-	_, err := db.ExecContext(ctx, "INSERT INTO "+table+" SELECT * FROM "+table+" WHERE 1=0")
+	_, err := connbudget.BackgroundOf(db).ExecContext(ctx, "INSERT INTO "+table+" SELECT * FROM "+table+" WHERE 1=0")
 	if migrate.Unusable(err) {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -81,6 +82,13 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 		cfg.Parts = append(cfg.Parts, handover{a.node, delay})
 	}
 	cfg.DrainDelay = max(cfg.DrainDelay, 0)
+
+	var advising sync.WaitGroup
+	defer advising.Wait()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	advising.Go(func() { a.warnOfOvercommit(running) })
+
 	if err := nines.Run(ctx, cfg); err != nil {
 		_ = a.release() // nothing was closed if cfg is invalid, or after a crash in a test
 		return err

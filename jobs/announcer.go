@@ -84,7 +84,7 @@ func (a *announcer) awaitCommit(ctx context.Context, id int64) bool {
 	began := time.Now()
 	// Other nodes can run the job even if this node's pool is used up.
 	defer time.AfterFunc(commitTimes[len(commitTimes)-1]+headStart, func() { a.notifier.wake(topicWake) }).Stop()
-	ctx, cancel := context.WithTimeout(connbudget.Housekeeping(ctx), a.times.queryTimeout)
+	ctx, cancel := context.WithTimeout(connbudget.Poll(ctx), a.times.queryTimeout)
 	defer cancel()
 	for _, at := range commitTimes {
 		_ = backoff.Sleep(ctx, at-time.Since(began))

@@ -60,7 +60,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	if mode == modeIdle {
 		return &CheckError{text: "the runner has not started", remedy: "call Run; if it was called, the log shows what it is waiting for"}
 	}
-	ctx = connbudget.Housekeeping(ctx)
+	ctx = connbudget.Poll(ctx)
 	stuck := r.attempts.findStuck()
 	schedulers, late, err := r.store.Reports().Scheduling(ctx, lateSlot)
 	if err == nil {

@@ -136,7 +136,7 @@ func (e *env) loopUnless(
 ) {
 	failed := 0
 	for ctx.Err() == nil {
-		round, stop := context.WithTimeout(connbudget.WithTask(connbudget.Housekeeping(ctx), op), e.times.queryTimeout)
+		round, stop := context.WithTimeout(connbudget.WithTask(connbudget.Poll(ctx), op), e.times.queryTimeout)
 		wait, err := fn(round)
 		stop()
 		if ctx.Err() != nil {

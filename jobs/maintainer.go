@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -18,7 +19,11 @@ type maintainer struct {
 }
 
 // pruneLoop deletes old jobs until ctx ends.
-func (m *maintainer) pruneLoop(ctx context.Context) { m.loop(ctx, "prune", nil, m.pruneOnce) }
+func (m *maintainer) pruneLoop(ctx context.Context) {
+	m.loop(ctx, "prune", nil, func(ctx context.Context) (time.Duration, error) {
+		return m.pruneOnce(connbudget.Sweep(ctx))
+	})
+}
 
 // pruneOnce deletes a batch of the jobs whose retention is over, and of the other obsolete rows.
 // Deleted slots cannot come back, because the schedule's next due time is past them.

@@ -59,8 +59,9 @@ func (e *execution) latestProgress() *store.Progress {
 
 // writeProgress writes until the database has the latest values.
 func (e *execution) writeProgress(ctx context.Context) error {
+	ctx = connbudget.OnProgramPool(connbudget.WithTask(ctx, fmt.Sprint("progress ", e.id)))
 	for p := e.latestProgress(); p != nil; p = e.latestProgress() {
-		attempt, cancel := context.WithTimeout(connbudget.WithTask(ctx, fmt.Sprint("progress ", e.id)), e.executor.times.heartbeatTimeout())
+		attempt, cancel := context.WithTimeout(ctx, e.executor.times.heartbeatTimeout())
 		running, err := e.executor.store.Attempts().SaveProgress(attempt, e.fence(), *p)
 		cancel()
 		e.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -65,7 +66,7 @@ func (r *statsReader) run(ctx context.Context) {
 		if r.liveness.currentLease().renewed.IsZero() {
 			return r.times.watch, nil // without this node's row, its own queues would seem unserved
 		}
-		return r.refresh(ctx)
+		return r.refresh(connbudget.Sweep(ctx))
 	})
 }
 

@@ -36,9 +36,28 @@ func checkDB(db cluster.DB) []error {
 func (inv *Invalidator) watchDatabase() {
 	d, _ := dialect.Of(inv.cfg.DB.DriverName())
 	pool := connbudget.Pool{DB: inv.cfg.DB, Dialect: d, Part: "cache"}
-	query, servers := d.ServerQuery(), recentServers{ages: map[string]int{}}
+	query := d.ServerQuery()
+	servers := recentServers{ages: map[string]int{}}
+	ctx := connbudget.Poll(context.Background())
+
+	// Loads use the program's pool, which can follow a failover later than a background pool.
+	programLags := false
 	for ; query != "" && !inv.closed.Load() && inv.cfg.Node.Alive() != nil; time.Sleep(watchInterval) {
-		if server := askServer(pool, query); server != "" && servers.changed(server) && !inv.closed.Load() {
+		server := askServer(ctx, pool, query)
+		if server == "" {
+			continue
+		}
+
+		first := len(servers.ages) == 0
+		changed := servers.changed(server)
+		if changed && !first {
+			programLags = connbudget.HasBackground(pool.DB)
+		} else if programLags && askServer(connbudget.OnProgramPool(ctx), pool, query) == server {
+			programLags = false
+			changed = true
+		}
+
+		if changed && !inv.closed.Load() {
 			inv.apply(invalidation{all: true})
 		}
 	}
@@ -69,11 +88,10 @@ func (r *recentServers) changed(server string) bool {
 }
 
 // askServer returns "" if the query fails, so that the entries stay in use during an outage.
-func askServer(pool connbudget.Pool, query string) string {
-	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
+func askServer(ctx context.Context, pool connbudget.Pool, query string) string {
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
-	ctx, done := connbudget.Background(ctx, pool.DB)
-	defer done()
+
 	var server string
 	_ = connbudget.QueryRow(ctx, pool, query).Scan(&server)
 	return server

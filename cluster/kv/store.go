@@ -150,8 +150,7 @@ func (s *Store) Role() string { return "values" }
 // another node would do no better.
 func (s *Store) Check(ctx context.Context) error {
 	_, err := connbudget.Await(ctx, 5*time.Second, func(ctx context.Context) (bool, error) {
-		ctx, done := s.table.Background(ctx)
-		defer done()
+		ctx = connbudget.Poll(ctx)
 		return false, s.table.Retry(ctx, func(q expiring.Querier) error {
 			_, err := expiring.ScanRow(ctx, q, s.sql.get, []any{[]byte("check")}, new([]byte))
 			return err

@@ -163,13 +163,14 @@ func (d *database) watch(ctx context.Context) {
 	probe := func(ctx context.Context, q expiring.Querier) (grant, error) {
 		return d.sql.takeTokens(ctx, q, call{rule: rule{max: 1, interval: time.Second}, cost: 1}, 1)
 	}
+	probeCtx := connbudget.OnProgramPool(connbudget.WithTask(ctx, "probe")) // The calls use that pool.
 	for backoff.Sleep(ctx, probeInterval) == nil {
 		if d.outage.Load() == nil {
 			select {
 			case <-d.failed:
 			case <-ctx.Done():
 			}
-		} else if _, err := send(connbudget.WithTask(ctx, "probe"), d, probe); ctx.Err() == nil {
+		} else if _, err := send(probeCtx, d, probe); ctx.Err() == nil {
 			d.report(err)
 		}
 	}

@@ -21,11 +21,12 @@ type database struct {
 	writing    *health.Progress
 }
 
-func (db database) admit(ctx context.Context) (_ context.Context, done func()) {
+// marked returns the context for a statement of db.
+func (db database) marked(ctx context.Context) context.Context {
 	if db.background {
-		return db.Background(ctx)
+		return connbudget.Sweep(ctx)
 	}
-	return ctx, func() {}
+	return ctx
 }
 
 // paced runs a write of about size bytes. SQLite has one write lock, for which other writers poll,
@@ -70,8 +71,7 @@ func (db database) awaitWrite(ctx context.Context, fn func(context.Context) (boo
 // exec runs a statement on its own and reports whether it changed a row.
 func (db database) exec(ctx context.Context, query string, args ...any) (bool, error) {
 	return db.awaitWrite(ctx, func(ctx context.Context) (changed bool, err error) {
-		ctx, done := db.admit(ctx)
-		defer done()
+		ctx = db.marked(ctx)
 		err = db.Retry(ctx, func(q expiring.Querier) error {
 			if db.Dialect == dialect.SQLite && connbudget.IsHousekeeping(ctx) {
 				conn, err := q.(connbudget.Pool).DB.Conn(ctx)
@@ -115,8 +115,7 @@ func query[T any](
 	ctx context.Context, db database, scan func(*sql.Rows) (T, error), query string, args ...any,
 ) ([]T, error) {
 	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (all []T, err error) {
-		ctx, done := db.admit(ctx)
-		defer done()
+		ctx = db.marked(ctx)
 		err = db.Retry(ctx, func(q expiring.Querier) error {
 			all = nil
 			return connbudget.Query(ctx, q, db.SQL(query), args, func(rows *sql.Rows) error {

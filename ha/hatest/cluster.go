@@ -25,6 +25,9 @@ type Options struct {
 	// App is passed to ha.Open, except for its addresses and links. By default, warnings and errors
 	// go to the test's log.
 	App *ha.Options
+	// BackgroundPool gives each node a second pool, as ha.Options.BackgroundDB, which fails with the
+	// node in a crash. Such a pool also replaces a BackgroundDB in App.
+	BackgroundPool bool
 	// Timeout bounds each wait for the nodes. The default is a minute.
 	Timeout time.Duration
 	// StartTogether makes Start set up and run all nodes at the same time, as in a first deploy. That

@@ -11,6 +11,12 @@ import (
 	"testing"
 )
 
+// With pools of these sizes, several nodes fit PostgreSQL's default limit.
+const (
+	nodeConns       = 20 // of all pools of a node
+	backgroundConns = 8
+)
+
 // temporarySQLite uses the test's driver, because two drivers of one name cannot be linked together.
 func temporarySQLite(t testing.TB) (driverName, dataSource string) {
 	t.Helper()
@@ -29,14 +35,14 @@ func temporarySQLite(t testing.TB) (driverName, dataSource string) {
 
 // openPool returns a pool whose connections fail once alive has ended. Closing a pool would not
 // affect those in use, which could still commit, or renew and release leases.
-func openPool(alive context.Context, driverName, dataSource string) (*sql.DB, error) {
+func openPool(alive context.Context, driverName, dataSource string, size int) (*sql.DB, error) {
 	plain, err := sql.Open(driverName, dataSource)
 	if err != nil {
 		return nil, err
 	}
 	defer plain.Close()
 	pool := sql.OpenDB(connector{alive, plain.Driver(), dataSource})
-	pool.SetMaxOpenConns(20) // several nodes fit PostgreSQL's default limit
+	pool.SetMaxOpenConns(size)
 	pool.SetMaxIdleConns(10)
 	return pool, nil
 }

@@ -3,6 +3,7 @@ package hatest
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"fmt"
 	"io"
 	"log/slog"
@@ -36,20 +37,41 @@ type process struct {
 func openProcess(c *Cluster, name string, addr net.Addr) (*process, error) {
 	alive, kill := context.WithCancelCause(context.Background())
 	c.t.Cleanup(func() { kill(nil) })
-	pool, err := openPool(alive, c.opts.DriverName, c.opts.DataSource)
+	p := &process{name: name, alive: alive, kill: kill, listener: newListener(alive, addr)}
+	options := p.options(c.opts.App, mortalWriter{alive, c.t.Output()})
+
+	size := nodeConns
+	if c.opts.BackgroundPool || options.BackgroundDB != nil {
+		background, err := p.openPool(c, backgroundConns)
+		if err != nil {
+			return nil, err
+		}
+		options.BackgroundDB = background
+		size -= backgroundConns
+	}
+	pool, err := p.openPool(c, size)
 	if err != nil {
 		return nil, err
 	}
-	c.t.Cleanup(func() { pool.Close() })
-	context.AfterFunc(alive, func() { pool.Close() })
 
-	p := &process{name: name, alive: alive, kill: kill, listener: newListener(alive, addr)}
-	if p.app, err = ha.Open(alive, pool, "hatest", p.options(c.opts.App, mortalWriter{alive, c.t.Output()})); err != nil {
+	if p.app, err = ha.Open(alive, pool, "hatest", options); err != nil {
 		return nil, err
 	}
 	c.t.Cleanup(func() { p.app.Close() })
 	stretch.Timeouts(p.app.Node())
 	return p, nil
+}
+
+// openPool returns a pool that closes when the process or the test ends.
+func (p *process) openPool(c *Cluster, size int) (*sql.DB, error) {
+	pool, err := openPool(p.alive, c.opts.DriverName, c.opts.DataSource, size)
+	if err != nil {
+		return nil, err
+	}
+
+	c.t.Cleanup(func() { pool.Close() })
+	context.AfterFunc(p.alive, func() { pool.Close() })
+	return pool, nil
 }
 
 // serve runs the App in the background.

@@ -39,6 +39,7 @@ type Conn struct {
 	pool       Pool
 	budget     *budget
 	socket     io.Closer // see socketOf
+	turn       *turn     // nil unless the connection has passed the gate
 	generation uint64
 	inLane     bool
 	takenAt    time.Time
@@ -86,6 +87,7 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 	go func() {
 		defer close(k.done)
 		k.err = fn(k.ctx)
+		noteWrite(ctx, c.pool.DB)
 	}()
 	waiting, stop := c.budget.untilSilence(ctx)
 	defer stop()
@@ -128,6 +130,7 @@ func (c *Conn) reserved() bool {
 // abort makes the driver end a late call.
 func (c *Conn) abort(k *call) {
 	k.cancel()
+	c.turn.endAfterAbort()
 	if c.socket != nil {
 		time.AfterFunc(severAfter, func() { _ = c.socket.Close() })
 	}
@@ -201,6 +204,7 @@ func (c *Conn) Release() {
 	case c.dirty:
 		c.leaveLane()
 		Discard(c.Conn)
+		c.turn.end()
 		c.budget.unref()
 	default:
 		c.Reused = true
@@ -250,5 +254,6 @@ func (c *Conn) close() {
 	} else {
 		_ = c.Conn.Close()
 	}
+	c.turn.end()
 	c.budget.unref()
 }

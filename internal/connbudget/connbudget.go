@@ -1,11 +1,14 @@
 // Package connbudget bounds what the library's parts together take from each connection pool.
 //
-//   - Polls, sweeps and checks borrow connections, two at a time; see Admit.
+//   - The background work of a part borrows at most two connections, each until its statement has
+//     returned. The polls of all parts together run two at a time; see gate.
 //   - Lease renewals and heartbeats share a connection that stays checked out; see Join.
 //   - Work that needs a session of its own, such as a lock or a listener, calls Reserve.
 //
 // No reservation takes the application's last connection. A reserved connection is replaced when its
 // user has lost its rights; see Pool.RetryRefused.
+//
+// A program may have a second pool for all of this; see Pair. Pool and Join choose it by themselves.
 //
 // # Late statements
 //
@@ -45,9 +48,8 @@ var (
 type budget struct {
 	key      any
 	refs     int
-	reserved int           // the connections that may stay checked out, including the lane's slots
-	turns    chan struct{} // has a value for each background statement in flight
-	passed   chan struct{} // passes a turn on to AdmitNext
+	reserved int // the connections that may stay checked out, including the lane's slots
+	gate
 	lane
 	parking
 }
@@ -59,7 +61,7 @@ func budgetOf(db any) *budget {
 	defer mu.Unlock()
 	b := budgets[key]
 	if b == nil {
-		b = &budget{key: key, turns: make(chan struct{}, maxBackground), passed: make(chan struct{})}
+		b = &budget{key: key}
 		b.idle = make(chan *Conn, maxKept)
 		b.left = make(chan struct{})
 		b.silence, b.reportSilence = context.WithCancel(context.Background())

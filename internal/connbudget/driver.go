@@ -18,7 +18,8 @@ func Survives(err error) bool {
 	return err == nil || dialect.Is(err, dialect.Denied|dialect.NoTable|dialect.NoObject|dialect.LockTimeout|dialect.Canceled)
 }
 
-// Unwrap returns the driver's connection below wrappers such as that of otelsql.
+// Unwrap returns the connection below the wrappers that offer it through a method, as that of
+// XSAM's otelsql does.
 func Unwrap(conn any) any {
 	if wrapper, ok := conn.(interface{ Raw() driver.Conn }); ok {
 		return Unwrap(wrapper.Raw())
@@ -26,12 +27,32 @@ func Unwrap(conn any) any {
 	return conn
 }
 
+// innermost is like Unwrap, but also passes the wrappers that embed a driver.Conn, as those of
+// Datadog and Uptrace do. The result is only for recognizing and closing the connection.
+func innermost(conn any) any {
+	conn = Unwrap(conn)
+	wrapper := reflect.Indirect(reflect.ValueOf(conn))
+	if wrapper.Kind() != reflect.Struct {
+		return conn
+	}
+	field, ok := wrapper.Type().FieldByName("Conn")
+	if !ok || !field.Anonymous || field.Type != reflect.TypeFor[driver.Conn]() {
+		return conn
+	}
+
+	inner, err := wrapper.FieldByIndexErr(field.Index)
+	if err != nil || inner.IsNil() {
+		return conn
+	}
+	return innermost(inner.Interface())
+}
+
 // Discard closes a connection's session instead of returning it to the pool, because it may hold
 // locks or settings, or its server may no longer be the master.
 func Discard(conn *sql.Conn) {
 	_ = conn.Raw(func(c any) error {
 		// A pgxpool behind the sql.DB would reuse a *pgx.Conn that is still open.
-		if m := reflect.ValueOf(Unwrap(c)).MethodByName("Conn"); m.IsValid() && m.Type().NumIn() == 0 && m.Type().NumOut() == 1 {
+		if m := reflect.ValueOf(innermost(c)).MethodByName("Conn"); m.IsValid() && m.Type().NumIn() == 0 && m.Type().NumOut() == 1 {
 			if pgx, ok := reflect.TypeAssert[interface{ Close(context.Context) error }](m.Call(nil)[0]); ok {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				defer cancel()
@@ -58,7 +79,7 @@ func Generation(db any) uint64 {
 // read, which its own Listener relies on.
 func socketOf(conn *sql.Conn) (socket io.Closer) {
 	_ = conn.Raw(func(c any) error {
-		if c = Unwrap(c); reflect.TypeOf(c).String() == "*pq.conn" {
+		if c = innermost(c); reflect.TypeOf(c).String() == "*pq.conn" {
 			socket, _ = c.(io.Closer)
 		}
 		return nil

@@ -2,16 +2,52 @@ package connbudget
 
 import "context"
 
+// A class says how a statement passes the gate.
+type class int
+
+const (
+	work       class = iota // not housekeeping, such as a claim
+	immediate               // see Housekeeping
+	urgentPoll              // see UrgentPoll
+	poll                    // see Poll
+	sweep                   // see Sweep
+)
+
+// queues reports whether statements of the class wait for the polls of other parts.
+func (c class) queues() bool { return c >= urgentPoll }
+
 type housekeepingKey struct{}
+
+func classOf(ctx context.Context) class {
+	c, _ := ctx.Value(housekeepingKey{}).(class)
+	return c
+}
 
 // Housekeeping returns a context for statements that the library makes on its own behalf, such as
 // polls and heartbeats. They do not count as writes of the program, and tracing can omit them. The
 // context must not be passed to the program's callbacks.
 func Housekeeping(ctx context.Context) context.Context {
-	return context.WithValue(ctx, housekeepingKey{}, true)
+	return context.WithValue(ctx, housekeepingKey{}, immediate)
 }
 
-// IsHousekeeping reports whether ctx derives from Housekeeping.
+// Poll is Housekeeping for statements that can wait for the polls of other parts. Each does so for
+// at most half of the time that its context has left.
+func Poll(ctx context.Context) context.Context {
+	return context.WithValue(ctx, housekeepingKey{}, poll)
+}
+
+// UrgentPoll is like Poll, but overtakes the statements that wait, and itself waits only briefly.
+func UrgentPoll(ctx context.Context) context.Context {
+	return context.WithValue(ctx, housekeepingKey{}, urgentPoll)
+}
+
+// Sweep is Poll for statements that grow with the data, such as counts and deletions. A part runs
+// one at a time, so that its other work always has a connection.
+func Sweep(ctx context.Context) context.Context {
+	return context.WithValue(ctx, housekeepingKey{}, sweep)
+}
+
+// IsHousekeeping reports whether ctx derives from Housekeeping or one of its variants.
 func IsHousekeeping(ctx context.Context) bool { return ctx.Value(housekeepingKey{}) != nil }
 
 // PreferMaster returns a context whose reads through Router.DB go to the master while that is
@@ -32,3 +68,19 @@ func WithTask(ctx context.Context, name string) context.Context {
 // housekeeping: a router must count it as a write, so that the worker reads from no replica that
 // lacks the job's data.
 func HasTask(ctx context.Context) bool { return ctx.Value(taskKey{}) != nil }
+
+type programPoolKey struct{}
+
+// OnProgramPool returns a context whose statements stay on the program's pool although they are
+// housekeeping or have a task, because they test that pool or serve a call of the program.
+func OnProgramPool(ctx context.Context) context.Context {
+	return context.WithValue(ctx, programPoolKey{}, true)
+}
+
+func onProgramPool(ctx context.Context) bool { return ctx.Value(programPoolKey{}) != nil }
+
+// IsBackground reports whether the statements of ctx belong on the background pool, if there is one.
+func IsBackground(ctx context.Context) bool {
+	ofLibrary := IsHousekeeping(ctx) || HasTask(ctx)
+	return ofLibrary && !onProgramPool(ctx)
+}

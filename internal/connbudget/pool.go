@@ -18,6 +18,8 @@ type Pool struct {
 	Dialect dialect.Dialect
 	// Part is a comparable value that identifies the part. Its late statements hold back only its own.
 	Part any
+	// Kind may divide the part's statements. Late ones hold back the retries of only their own kind.
+	Kind string
 
 	budget *budget // that of a Share, since a DB that cannot be compared has no lasting Key
 }
@@ -34,9 +36,9 @@ func (p Pool) ref() *budget {
 }
 
 // A task is a series of statements that are likely to wait for the same lock.
-type task struct{ part, name any }
+type task struct{ part, kind, name any }
 
-func (p Pool) task(ctx context.Context) task { return task{p.Part, ctx.Value(taskKey{})} }
+func (p Pool) task(ctx context.Context) task { return task{p.Part, p.Kind, ctx.Value(taskKey{})} }
 
 // Governs reports whether a statement with ctx is background work that needs a Conn. SQLite has
 // neither a network nor sessions, so it needs none.
@@ -69,9 +71,17 @@ func (p Pool) Wrapped() bool { return !slices.Contains(plainPools, reflect.TypeO
 // single calls fn, which sends one statement to on. A DB that is Wrapped receives it itself, and
 // there is then no connection to park.
 func (p Pool) single(ctx context.Context, fn func(c *Conn, on Querier) error) error {
+	p.DB = For(ctx, p.DB)
 	if !p.Wrapped() {
 		return p.Do(ctx, func(c *Conn) error { return fn(c, c.Conn) })
 	}
+
+	done, err := p.Admit(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+
 	c := &Conn{NoPark: true, pool: p, budget: p.ref()}
 	defer c.budget.unref()
 	return fn(c, p.DB.(Querier))
@@ -82,9 +92,11 @@ func (p Pool) QueryContext(ctx context.Context, query string, args ...any) (*sql
 	return p.DB.(Querier).QueryContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
 }
 
-// Do calls fn with a borrowed connection, as Try does, and releases that.
+// Do calls fn with a borrowed connection, as Try does, and releases that. Background work first waits
+// at the gate, so fn must not borrow another connection.
 func (p Pool) Do(ctx context.Context, fn func(*Conn) error) error {
-	c, err := p.Try(ctx, fn)
+	p.DB = For(ctx, p.DB)
+	c, err := p.try(ctx, p.borrowInTurn, fn)
 	if c != nil {
 		c.Release()
 	}
@@ -94,6 +106,7 @@ func (p Pool) Do(ctx context.Context, fn func(*Conn) error) error {
 // Try calls fn with a borrowed connection, which it returns even if fn fails. If the first statement
 // of fn finds the connection closed, Try calls fn again with another one, as database/sql would.
 func (p Pool) Try(ctx context.Context, fn func(*Conn) error) (*Conn, error) {
+	p.DB = For(ctx, p.DB)
 	return p.try(ctx, p.borrow, fn)
 }
 

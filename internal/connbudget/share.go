@@ -40,6 +40,7 @@ type Share struct {
 // Join returns a Share, which takes no connection before its first use. If minSize is not 0 and db
 // is smaller or does not report its size, the Share uses only what other parts have reserved.
 func Join(db DB, d dialect.Dialect, minSize int) *Share {
+	db = BackgroundOf(db)
 	s := &Share{db: db, budget: budgetOf(db), minSize: minSize}
 	s.pool = Pool{DB: db, Dialect: d, Part: s, budget: s.budget}
 	s.ctx, s.cancel = context.WithCancel(Housekeeping(context.Background()))

@@ -119,26 +119,6 @@ func TestLaneLosesNoConnection(t *testing.T) {
 	}
 }
 
-func TestTwoBackgroundStatementsRunAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		db, _ := plainPool(t, 0)
-		background := connbudget.Housekeeping(t.Context())
-		waited := func(ctx context.Context) time.Duration {
-			began := time.Now()
-			t.Cleanup(connbudget.Admit(ctx, db))
-			return time.Since(began)
-		}
-		require.Zero(t, waited(background))
-		time.AfterFunc(100*time.Millisecond, connbudget.Admit(background, db))
-		require.Zero(t, waited(t.Context()), "the program's calls do not wait")
-		require.Equal(t, 100*time.Millisecond, waited(background))
-		short, cancel := context.WithTimeout(background, 200*time.Millisecond)
-		defer cancel()
-		require.Equal(t, 100*time.Millisecond, waited(short), "half of a timeout remains")
-		require.Equal(t, 800*time.Millisecond, waited(background), "a statement that hangs loses its turn")
-	})
-}
-
 // fill makes the application take and keep every connection that db has, now or later.
 func fill(t *testing.T, db *sql.DB) {
 	for range db.Stats().MaxOpenConnections {
@@ -198,20 +178,5 @@ func TestBusyLaneReturnsThePoolsLastConnection(t *testing.T) {
 		conn, err := db.Conn(ctx)
 		require.NoError(t, err)
 		conn.Close()
-	})
-}
-
-func TestAdmitNextTakesTheNextTurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		db, _ := plainPool(t, 0)
-		ctx, began := connbudget.Housekeeping(t.Context()), time.Now()
-		var polls sync.WaitGroup
-		defer polls.Wait()
-		for range 8 {
-			polls.Go(func() { defer connbudget.Admit(ctx, db)(); time.Sleep(150 * time.Millisecond) })
-		}
-		synctest.Wait()
-		connbudget.AdmitNext(ctx, db)()
-		require.Equal(t, 150*time.Millisecond, time.Since(began))
 	})
 }

@@ -3,6 +3,7 @@
 package dbsettings
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -25,9 +26,11 @@ type Settings map[string]string
 
 // Unlike a SELECT, SHOW does not fail on a server that lacks one of the variables.
 var queries = map[dialect.Dialect]string{
-	dialect.Postgres: `SELECT 'read_only', current_setting('transaction_read_only')`,
+	dialect.Postgres: `SELECT 'read_only', current_setting('transaction_read_only')
+		UNION ALL SELECT 'transaction_isolation', current_setting('default_transaction_isolation')`,
 	dialect.MySQL: `SHOW VARIABLES WHERE Variable_name IN ('autocommit', 'completion_type', 'log_bin',
-		'sql_log_bin', 'binlog_format', 'sql_safe_updates', 'read_only', 'innodb_read_only')`,
+		'sql_log_bin', 'binlog_format', 'sql_safe_updates', 'read_only', 'innodb_read_only',
+		'transaction_isolation', 'tx_isolation')`,
 }
 
 // Read returns the settings of one session of db.
@@ -70,6 +73,9 @@ func (s Settings) on(name string) bool { return s[name] != "" && s[name] != "OFF
 
 // ReadOnly reports whether the server refuses writes, as a standby does.
 func (s Settings) ReadOnly() bool { return s.on("read_only") || s.on("innodb_read_only") }
+
+// Isolation returns the default isolation level. Older versions of MariaDB have only the second name.
+func (s Settings) Isolation() string { return cmp.Or(s["transaction_isolation"], s["tx_isolation"]) }
 
 // Warnings describes the settings that make statements fail, each with its remedy.
 func (s Settings) Warnings() (warnings []string) {

@@ -32,11 +32,6 @@ var sweepSQL = map[dialect.Dialect]string{
 		WHERE expires_us<={now} ORDER BY expires_us LIMIT %[2]d)`,
 }
 
-// Background is connbudget.Background for the table's pool.
-func (t *Table) Background(ctx context.Context) (_ context.Context, done func()) {
-	return connbudget.Background(ctx, t.master)
-}
-
 // A Sweeper deletes the expired rows of a table. It is safe for concurrent use.
 type Sweeper struct {
 	table    *Table
@@ -93,8 +88,7 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 }
 
 func (s *Sweeper) deleteBatch(ctx context.Context) (int64, error) {
-	ctx, done := s.table.Background(ctx)
-	defer done()
+	ctx = connbudget.Sweep(ctx)
 	t := s.table
 	query := t.SQL(fmt.Sprintf(sweepSQL[t.Dialect], t.name, sweepBatch))
 	return connbudget.Await(ctx, sweepTimeout, func(ctx context.Context) (n int64, err error) {

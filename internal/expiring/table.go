@@ -39,9 +39,18 @@ type Table struct {
 	MariaDB bool
 	Created bool // Open found no table
 
-	name   string
-	master pool
-	routed bool // master belongs to a dbrouter
+	name       string
+	master     pool
+	routed     bool // master belongs to a dbrouter
+	background pool // nil unless the program has a second pool
+}
+
+// poolFor returns the pool for the statements of ctx.
+func (t *Table) poolFor(ctx context.Context) pool {
+	if t.background != nil && connbudget.IsBackground(ctx) {
+		return t.background
+	}
+	return t.master
 }
 
 // Open applies the table's migrations, under the table's name in the ledger.
@@ -51,6 +60,10 @@ func Open(ctx context.Context, db DB, name string, migrations fs.FS) (*Table, er
 		return nil, err
 	}
 	t := &Table{Dialect: d, name: name, master: db}
+	if connbudget.HasBackground(db) {
+		t.background = connbudget.BackgroundOf(db)
+	}
+
 	if err := t.Retry(ctx, func(Querier) error { return t.inspect(ctx) }); err != nil {
 		return nil, err
 	}
@@ -108,7 +121,7 @@ const conflictTimeout = 10 * time.Second
 func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 	var first time.Time
 	for n := 0; ; n++ {
-		err := fn(connbudget.Pool{DB: t.master, Dialect: t.Dialect, Part: t.name})
+		err := fn(connbudget.Pool{DB: t.poolFor(ctx), Dialect: t.Dialect, Part: t.name})
 		if err == nil || !t.Conflict(err) {
 			return err
 		}
@@ -127,7 +140,7 @@ func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 // Transact is like Retry, but runs fn in a transaction, which it commits if fn returns nil.
 func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 	return t.Retry(ctx, func(Querier) error {
-		conn, err := t.master.Conn(ctx)
+		conn, err := t.poolFor(ctx).Conn(ctx)
 		if err != nil {
 			return err
 		}
@@ -172,7 +185,7 @@ func (t *Table) Decide(ctx context.Context, fn func(Querier) (bool, error)) (won
 		}
 		for range maxDeadConns {
 			var conn *sql.Conn
-			if conn, err = t.master.Conn(ctx); err != nil {
+			if conn, err = t.poolFor(ctx).Conn(ctx); err != nil {
 				break
 			}
 			won, err = fn(conn)

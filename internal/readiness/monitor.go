@@ -55,12 +55,15 @@ const (
 // PoolRole is the role of nines.DB.
 const PoolRole = "database pool"
 
+// BackgroundPoolRole is the role of the part that checks ha.Options.BackgroundDB.
+const BackgroundPoolRole = "background pool"
+
 // EffectOf returns the effect of the check of a part with the given role.
 func EffectOf(role string) Effect {
 	switch role {
 	case "leader", "jobs", "storage": // the check of a storage writes an object
 		return Advisory
-	case PoolRole:
+	case PoolRole, BackgroundPoolRole:
 		return amongPeers
 	}
 	return Compared

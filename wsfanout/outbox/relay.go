@@ -45,7 +45,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	commits := work // a message does not wait behind the polls of other parts
 	wg.Go(func() { o.followCommits(commits) })
-	work = connbudget.Housekeeping(work)
+	work = connbudget.Poll(work)
 	o.duty.Offer(true)
 	wg.Go(func() { o.poll(work) })
 	wg.Go(func() { o.upgrader.run(work) })

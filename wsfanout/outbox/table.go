@@ -123,8 +123,7 @@ func openTable(ctx context.Context, db DB) (table, error) {
 
 // withConn calls fn with a borrowed connection. Late statements hold back only those of the same kind.
 func (t table) withConn(ctx context.Context, kind string, fn func(*connbudget.Conn) error) error {
-	defer connbudget.Admit(ctx, t.db)()
-	return connbudget.Pool{DB: t.db, Dialect: t.dialect, Part: "outbox " + kind}.Do(ctx, fn)
+	return connbudget.Pool{DB: t.db, Dialect: t.dialect, Part: "outbox", Kind: kind}.Do(ctx, fn)
 }
 
 // query calls scan for each row until it returns false or an error.

@@ -75,7 +75,7 @@ func (j *janitor) vacuumBytes() uint64 { return uint64(min(maxVacuumBytes, j.lim
 // MySQL a DELETE that scans the table also locks it.
 func (j *janitor) sweep(ctx context.Context) (spans []span, err error) {
 	t := j.table
-	defer connbudget.Admit(ctx, t.db)()
+	ctx = connbudget.Poll(ctx)
 	query := fmt.Sprintf(`SELECT channel, MIN(seq), MAX(seq) FROM nines_links WHERE createat<%s-%d `+
 		`GROUP BY channel, CASE WHEN channel<0 THEN seq END LIMIT %d`, t.now(), maxRowAge/time.Second, maxChannels)
 	err = t.query(ctx, t.pool("janitor"), query, nil, func(r *sql.Rows) error {

@@ -43,6 +43,7 @@ type table struct {
 
 // openTable finds the dialect and applies the migrations.
 func openTable(ctx context.Context, db DB, counters *counters) (t *table, err error) {
+	db = connbudget.BackgroundOf(db)
 	t = &table{db: db, counters: counters}
 	if named, ok := db.(interface{ DriverName() string }); ok {
 		t.dialect, err = dialect.Of(named.DriverName())

@@ -49,10 +49,17 @@ func (c *Contender) grant(got core.AcquireResult, sweepErr error) *Grant {
 }
 
 // shareConn attaches g to the pool's renewalConn. The first holder contributes the connection on
-// which it acquired the mutex, so that not even its first renewal waits for the pool.
+// which it acquired the mutex, so that not even its first renewal waits for the pool. A background
+// pool provides a connection of its own instead.
 func (c *Contender) shareConn(g *Grant) {
+	if connbudget.HasBackground(c.DB) {
+		c.pin.returnToPool()
+		c.pin = &Pin{pool: c.pin.pool, Pinned: true}
+		c.pin.pool.DB = connbudget.BackgroundOf(c.DB)
+	}
+
 	g.shared, g.PoolErr = renewalConns.join(c.pool, func() (*renewalConn, error) {
-		release, err := connbudget.Reserve(c.DB)
+		release, err := connbudget.Reserve(c.pin.pool.DB)
 		if err != nil {
 			return nil, err
 		}

@@ -54,6 +54,10 @@ func (s *Store) hasRouter(ctx context.Context) (ok bool) {
 // execIdempotent is exec for an application's write that may be sent twice. It repeats the write in
 // the place of database/sql, which would return only the last error and so hide an unknown outcome.
 func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (n int64, err error) {
+	if s.pool().Governs(ctx) {
+		return s.exec(ctx, query, args...) // A loop needs no outcome, because it tries again.
+	}
+
 	write := func(s *Store) (err error) {
 		n, err = s.exec(ctx, query, args...)
 		return err

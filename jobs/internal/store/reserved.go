@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -32,7 +33,7 @@ func (r *Reserved) Shortage() error {
 // Replaced reports whether dbrouter has replaced the pool of the connection and wants it back.
 func (r *Reserved) Replaced() bool { return r.generation != r.s.generation() }
 
-func (s *Store) generation() uint64 { return connbudget.Generation(s.db) }
+func (s *Store) generation() uint64 { return connbudget.Generation(connbudget.BackgroundOf(s.db)) }
 
 // Do calls fn with the connection. If fn fails on a connection that was kept, Do calls it again.
 func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
@@ -79,25 +80,13 @@ func (s *Store) target() querier {
 	return s.on
 }
 
-// admit waits until a background statement may use the pool, unless s has a connection already.
-func (s *Store) admit(ctx context.Context) (done func()) {
-	if _, pool := s.on.(DB); pool {
-		return connbudget.Admit(ctx, s.db)
-	}
-	return func() {}
-}
-
 // ConnectionLimit returns the number of connections that the server allows this user. It returns -1
 // if there is no limit or the server refuses to tell, and 0 if the server does not respond.
-func (s Reports) ConnectionLimit(ctx context.Context) (n int) {
+func (s Reports) ConnectionLimit(ctx context.Context) int {
 	if s.d == dialect.SQLite {
 		return -1
 	}
-	err := s.one(ctx, s.ifMySQL(
-		`SELECT IF(@@max_user_connections>0, LEAST(@@max_connections, @@max_user_connections), @@max_connections)`,
-		`SELECT LEAST(current_setting('max_connections')::int,
-			(SELECT NULLIF(rolconnlimit,-1) FROM pg_roles WHERE rolname=session_user),
-			(SELECT NULLIF(datconnlimit,-1) FROM pg_database WHERE datname=current_database()))`), nil, &n)
+	n, err := dbsettings.ConnectionLimit(ctx, s.pool())
 	if err != nil && connbudget.Survives(err) {
 		return -1
 	}

@@ -26,7 +26,6 @@ func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error 
 	if s.strict.Load() {
 		return s.InTx(ctx, fn)
 	}
-	defer s.admit(ctx)()
 	err := fn(s)
 	if _, own := s.on.(beginner); own && s.d == dialect.Postgres && dialect.Is(err, dialect.Serialization) {
 		s.strict.Store(true) // the default has changed since Inspect
@@ -60,12 +59,21 @@ func (s *Store) inTxWaiting(ctx context.Context, wait time.Duration, fn func(tx 
 
 // inTx is InTx with further assignments that set and restore MySQL's session variables.
 func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store) error) error {
-	defer s.admit(ctx)()
-	// On PostgreSQL, a wrapper of the program begins the transaction itself.
-	wrapped := s.d == dialect.Postgres && s.pool().Wrapped()
-	if _, pool := s.on.(DB); pool && !wrapped && s.pool().Governs(ctx) {
-		return s.pool().Do(ctx, func(c *connbudget.Conn) error { return s.bind(c).inTx(ctx, set, restore, fn) })
+	if _, onPool := s.on.(DB); onPool && s.pool().Governs(ctx) {
+		pool := s.pool()
+		pool.DB = connbudget.For(ctx, pool.DB)
+		if s.d != dialect.Postgres || !pool.Wrapped() {
+			return pool.Do(ctx, func(c *connbudget.Conn) error { return s.bind(c).inTx(ctx, set, restore, fn) })
+		}
+
+		// On PostgreSQL, a wrapper of the program begins the transaction itself.
+		done, err := pool.Admit(ctx)
+		if err != nil {
+			return err
+		}
+		defer done()
 	}
+
 	on, ok := s.on.(beginner)
 	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
 	idle := number(s.IdleTimeout / time.Second)

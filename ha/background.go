@@ -1,0 +1,165 @@
+package ha
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dbsettings"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/readiness"
+)
+
+// These are the smallest background pools in which the other parts still get a connection while one
+// part's table is locked.
+const (
+	minBackgroundConns        = 8
+	minBackgroundConnsNoLinks = 6
+)
+
+// connectBackground moves the background work of a.db to Options.BackgroundDB, if that is fit for it.
+func (a *App) connectBackground(ctx context.Context, o Options) error {
+	if o.WaitForDatabase > 0 {
+		if err := awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase, a.log); err != nil {
+			return err
+		}
+	}
+	background, err := nines.WrapDB(ctx, o.BackgroundDB)
+	if err != nil {
+		return err
+	}
+
+	if background.DB == a.db.DB {
+		return errors.New("it is the application's pool: open a second one, or leave the option out")
+	}
+	if err := requireSameDatabase(ctx, a.db, background); err != nil {
+		return err
+	}
+	if a.isSQLite() {
+		return nil // It has one writer, so a second pool would separate nothing.
+	}
+
+	if err := requireRoom(ctx, background, o.NoLinks); err != nil {
+		return err
+	}
+	if err := a.checkBackgroundSettings(ctx, background); err != nil {
+		return err
+	}
+
+	a.pools = append(a.pools, backgroundPool{program: a.db, background: background})
+	return connbudget.Pair(ctx, a.db, background)
+}
+
+// requireSameDatabase returns an error unless both pools find the same tables.
+func requireSameDatabase(ctx context.Context, program, background *nines.DB) error {
+	const remedy = "open both pools with the same data source"
+	if program.DriverName() != background.DriverName() {
+		return fmt.Errorf("it reaches a %s database, and the application's pool a %s database: %s",
+			background.DriverName(), program.DriverName(), remedy)
+	}
+
+	want, err := locate(ctx, program)
+	if err != nil {
+		return err
+	}
+	got, err := locate(ctx, background)
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case got.Server != want.Server:
+		return fmt.Errorf("it reaches another database server than the application's pool: %s", remedy)
+	case got.Database != want.Database:
+		return fmt.Errorf("it reaches the database %q, and the application's pool %q: %s",
+			got.Database, want.Database, remedy)
+	case got.Schemas != want.Schemas:
+		return fmt.Errorf("it searches the schemas %q, and the application's pool %q: "+
+			"give both the same user and search_path", got.Schemas, want.Schemas)
+	}
+	return nil
+}
+
+// requireRoom returns an error if the pool has a limit that is too low.
+func requireRoom(ctx context.Context, background *nines.DB, noLinks bool) error {
+	need := minBackgroundConns
+	if noLinks {
+		need = minBackgroundConnsNoLinks
+	}
+
+	connbudget.Measure(ctx, background)
+	if size := connbudget.Size(background); size > 0 && size < need {
+		return fmt.Errorf("it is too small, with a limit of %d: allow %d connections, with SetMaxOpenConns, "+
+			"a router's MaxOpenConns or a pgxpool's pool_max_conns", size, need)
+	}
+	return ctx.Err()
+}
+
+// checkBackgroundSettings covers the settings that the parts read only on the application's pool.
+func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB) error {
+	d := dialectOf(background)
+	if err := dbsettings.RequireSafe(ctx, background, d); err != nil {
+		return err
+	}
+
+	want, err := dbsettings.Read(ctx, a.db, d)
+	if err != nil {
+		return err
+	}
+	got, err := dbsettings.Read(ctx, background, d)
+	if err != nil {
+		return err
+	}
+
+	if got.Isolation() != want.Isolation() {
+		return fmt.Errorf("its default isolation level is %s, and that of the application's pool %s: "+
+			"give both the same", got.Isolation(), want.Isolation())
+	}
+	for _, warning := range got.Warnings() {
+		a.log.Warn("ha: a setting of the background pool breaks some parts", "problem", warning)
+	}
+	return nil
+}
+
+func dialectOf(db *nines.DB) dialect.Dialect { return dialect.Dialect(db.DriverName()) }
+
+// locate asks db itself, and never its background pool, where it leads.
+func locate(ctx context.Context, db *nines.DB) (dbsettings.Location, error) {
+	pool := connbudget.Pool{DB: db, Dialect: dialectOf(db), Part: "check"}
+	return dbsettings.Locate(connbudget.OnProgramPool(connbudget.Poll(ctx)), pool)
+}
+
+// A backgroundPool is the part that reports on Options.BackgroundDB.
+type backgroundPool struct{ program, background *nines.DB }
+
+func (backgroundPool) Role() string { return readiness.BackgroundPoolRole }
+
+func (p backgroundPool) Stats() sql.DBStats { return p.background.Stats() }
+
+// Check returns an error if the background pool does not respond, or if only one of the two pools
+// has followed a failover.
+func (p backgroundPool) Check(ctx context.Context) error {
+	before, err := locate(ctx, p.background)
+	if err != nil {
+		return health.Failure(fmt.Errorf("ha: background pool: %w", err),
+			"check that Options.BackgroundDB can reach the database, and that nothing else uses that pool")
+	}
+
+	// The application's pool has its own check.
+	program, err := locate(ctx, p.program)
+	if err != nil || program.Server == before.Server {
+		return nil
+	}
+
+	// The server may have restarted between the two queries.
+	if after, err := locate(ctx, p.background); err == nil && after.Server == program.Server {
+		return nil
+	}
+	return health.Failure(
+		errors.New("ha: the background pool and the application's pool reach different database servers"),
+		"stop the old master or end its sessions, and point both pools at the new one")
+}

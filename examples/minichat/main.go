@@ -4,7 +4,10 @@
 //	go run ./examples/minichat &
 //	go run ./examples/minichat -addr localhost:8081
 //
-// These two share the SQLite file minichat.db. For several machines, pass -db postgres://host/name.
+// These two share the SQLite file minichat.db. For several machines, pass a database server:
+//
+//	go run ./examples/minichat -db 'postgres://host/name?connect_timeout=5'
+//
 // The server trusts the cookie "name"; replace identify before you expose it.
 package main
 
@@ -69,14 +72,25 @@ func main() {
 	addr := flag.String("addr", "localhost:8080", "address to listen on")
 	dsn := flag.String("db", "minichat.db", "SQLite file or PostgreSQL URL")
 	flag.Parse()
-	ctx, driver := context.Background(), "sqlite"
+	ctx := context.Background()
+
+	cfg := dbrouter.Config{DriverName: "sqlite", DataSource: *dsn, MaxOpenConns: 10}
 	if strings.Contains(*dsn, "://") {
-		driver = "pgx"
+		cfg.DriverName = "pgx"
 	}
-	c := &chat{db: must(dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: *dsn, MaxOpenConns: 16}))}
+	c := &chat{db: must(dbrouter.Open(ctx, cfg))}
 	defer c.db.Close()
 
-	app := must(ha.Open(ctx, c.db, "minichat", nil))
+	opts := &ha.Options{}
+	if cfg.DriverName != "sqlite" {
+		// Heartbeats and polls get a pool of their own, so that busy handlers cannot stop them.
+		cfg.MaxOpenConns = 8
+		background := must(dbrouter.Open(ctx, cfg))
+		defer background.Close()
+		opts.BackgroundDB = background.Master().DB()
+	}
+	app := must(ha.Open(ctx, c.db, "minichat", opts))
+
 	token := hex.EncodeToString(must(app.Values().Secret(ctx, "console", 16)))
 	mux := c.setUp(ctx, app, *addr)
 	mux.Handle("/ha/", app.Console(console.Config{Authorize: console.RequireToken(token), AllowActions: true}))

@@ -15,7 +15,7 @@ const (
 	maxPolls = 2
 	// overdueAfter is the age from which a statement no longer holds back the polls of other parts.
 	overdueAfter = time.Second
-	// maxUrgentWait is how long an urgent poll waits for those of other parts.
+	// maxUrgentWait is how long an urgent statement waits for those of other parts.
 	maxUrgentWait = 250 * time.Millisecond
 	// maxPoolWait is how long a wait for the pool counts against a part. Beyond that, the part's
 	// loops wait side by side, so that a busy program does not delay each by the waits of all.
@@ -56,7 +56,7 @@ func (p Pool) awaitTurn(ctx context.Context) (*turn, error) {
 		return t, nil
 	}
 
-	if t.class == urgentPoll {
+	if t.class.urgent() {
 		defer t.setAfter(maxUrgentWait, &t.impatient).Stop()
 	} else if deadline, ok := ctx.Deadline(); ok {
 		defer t.setAfter(time.Until(deadline)/2, &t.impatient).Stop()
@@ -102,7 +102,7 @@ func (p Pool) borrowInTurn(ctx context.Context) (*Conn, error) {
 	}
 }
 
-// Admit waits at the gate for background work that takes its own connection, because DB is Wrapped.
+// Admit waits at the gate for background work that takes its own connection, as from a Wrapped DB.
 // The caller calls done when it has returned the connection.
 func (p Pool) Admit(ctx context.Context) (done func(), err error) {
 	t, err := p.awaitTurn(ctx)
@@ -165,21 +165,29 @@ func (g *gate) partHasRoomLocked(t *turn) bool {
 	return others < maxPerPart
 }
 
-// pollsHaveRoomLocked applies maxPolls. Overdue statements count too, but always let one poll pass.
+// pollsHaveRoomLocked applies maxPolls. While a statement is overdue, all other housekeeping shares
+// one connection instead, so that a locked table adds little to what the library takes.
 func (g *gate) pollsHaveRoomLocked(t *turn) bool {
-	if !t.class.queues() || t.impatient {
+	if t.class == work || t.impatient {
 		return true
 	}
 
-	var polls, overdue int
+	var overdue, immediates, polls int
 	for _, other := range g.admitted {
-		if other.overdue {
+		switch {
+		case other.overdue:
 			overdue++
-		} else if other.class.queues() {
+		case other.class == immediate:
+			immediates++
+		case other.class != work:
 			polls++
 		}
 	}
-	return polls == 0 || polls+overdue < maxPolls
+
+	if overdue > 0 {
+		return immediates+polls == 0
+	}
+	return t.class == immediate || polls < maxPolls
 }
 
 // setAfter sets one of the turn's flags after a delay, each of which can make room at the gate.

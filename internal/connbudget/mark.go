@@ -13,8 +13,8 @@ const (
 	sweep                   // see Sweep
 )
 
-// queues reports whether statements of the class wait for the polls of other parts.
-func (c class) queues() bool { return c >= urgentPoll }
+// urgent reports whether statements of the class wait for other parts only briefly.
+func (c class) urgent() bool { return c == immediate || c == urgentPoll }
 
 type housekeepingKey struct{}
 

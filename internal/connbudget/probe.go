@@ -145,6 +145,12 @@ func (b *budget) probe(pool Pool) {
 }
 
 func askPool(ctx context.Context, pool Pool) (activity, bool) {
+	done, err := pool.Admit(ctx)
+	if err != nil {
+		return activity{}, false
+	}
+	defer done()
+
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	c, err := pool.borrow(ctx)

@@ -176,11 +176,13 @@ func (a *arbiter) tick() {
 	a.roster.mu.Lock()
 	a.wasUnable = unable
 	v = a.evaluateLocked(time.Now())
-	changed := v.Yielding != a.loggedYield
-	a.loggedYield = v.Yielding
+	cutOff := v.Lasting && a.roster.isSettled() // A node also yields while its first links come up.
+	changed := cutOff != a.loggedYield
+	a.loggedYield = cutOff
 	a.roster.mu.Unlock()
+
 	switch {
-	case changed && v.Yielding:
+	case changed && cutOff:
 		a.log.Warn("this node yields to a group of nodes that it cannot reach", "serving", v.Group)
 	case changed:
 		a.log.Info("this node serves again")

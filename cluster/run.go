@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"time"
@@ -235,15 +236,30 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		n.log.Debug("not all peers know that this node drains", "err", err)
 	}
 	if !n.cfg.Single && n.run.isRunning() {
-		if err := n.mesh.Flush(flushCtx, n.roster.timings.flushStall); err != nil && !n.run.life.Closed() {
-			n.log.Warn("dropping messages that peers have not acknowledged", "err", err)
-		}
+		n.flush(flushCtx)
 	}
 	defer n.watchers.notify() // Run may never have been called
 	if err := n.run.life.Stop(ctx); err != nil {
 		return fmt.Errorf("cluster: shutdown: %w", err)
 	}
 	return nil
+}
+
+// flush waits for the peers to acknowledge all messages. It does not warn of members that had
+// already failed, because that was logged when they did.
+func (n *Node) flush(ctx context.Context) {
+	alive := n.roster.alive()
+	unflushed := n.mesh.Flush(ctx, n.roster.timings.flushStall)
+
+	var errs []error
+	for _, id := range alive {
+		if err := unflushed[id]; err != nil {
+			errs = append(errs, fmt.Errorf("to %s: %w", id, err))
+		}
+	}
+	if len(errs) > 0 && !n.run.life.Closed() {
+		n.log.Warn("dropping messages that peers have not acknowledged", "err", errors.Join(errs...))
+	}
 }
 
 // leave announces a graceful leave on the links, deletes this node's entry from discovery and

@@ -29,6 +29,7 @@ type Verdict struct {
 	Report     serving.Report // the node's own
 	Group      []string       // the serving group
 	Yielding   bool
+	Lasting    bool   // Yielding, and Passive for at least yieldDelay
 	Outclassed bool   // the node's faults make it unready
 	Searching  bool   // the node is new and alone, and no table shows whether others run
 	Epoch      uint64 // see serving.Arbiter
@@ -79,7 +80,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	} else if m.passiveSince.IsZero() {
 		m.passiveSince = now
 	}
-	v.Yielding = own.Passive && (!m.served || now.Sub(m.passiveSince) >= yieldDelay)
+	v.Lasting = own.Passive && now.Sub(m.passiveSince) >= yieldDelay
+	v.Yielding = own.Passive && (!m.served || v.Lasting)
 	if m.started {
 		m.startedAt = cmp.Or(m.startedAt, now)
 	}

@@ -114,7 +114,7 @@ func TestReceivedFramesAreDeliveredAfterThePeerEnds(t *testing.T) {
 				require.NoError(t, a.TryPost("b", lane, numbered(i, 1000)))
 			}
 		}
-		require.NoError(t, a.Flush(t.Context(), time.Minute))
+		require.Empty(t, a.Flush(t.Context(), time.Minute))
 		b.Forget("a")
 		a.stop()
 		unblock()

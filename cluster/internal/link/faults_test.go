@@ -178,7 +178,7 @@ func TestLostStateStartsANewSession(t *testing.T) {
 	simulated(t, func(t *testing.T, w *wire, _ *faultnet.Network) {
 		a, b := pair(t, w, link.Config{}, link.Config{})
 		require.NoError(t, a.Post(t.Context(), "b", link.Live, []byte("x")))
-		require.NoError(t, a.Flush(t.Context(), time.Minute))
+		require.Empty(t, a.Flush(t.Context(), time.Minute))
 		b.stop()
 		timing.Eventually(t, a.saw("dead b"), "dead")
 		b2 := w.start("b", link.Config{OnFrame: func(string, link.Lane, []byte) { t.Error("delivered into a new process") }})

@@ -3,7 +3,6 @@ package link
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 )
@@ -18,21 +17,21 @@ var errStalled = errors.New("it acknowledges nothing")
 // Flush waits until every peer has acknowledged all frames posted so far, or its link has finished.
 // It returns an error for each peer that acknowledges nothing for the duration stalled, or for one
 // second while its link is down. Such a peer is cut off, or its handlers are blocked.
-func (m *Mesh) Flush(ctx context.Context, stalled time.Duration) error {
+func (m *Mesh) Flush(ctx context.Context, stalled time.Duration) map[string]error {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	var errs []error
+	errs := map[string]error{}
 	for _, p := range *m.peers.Load() {
 		wg.Go(func() {
 			if err := p.flush(ctx, stalled); err != nil {
 				mu.Lock()
-				errs = append(errs, fmt.Errorf("to %s: %w", p.id, err))
+				errs[p.id] = err
 				mu.Unlock()
 			}
 		})
 	}
 	wg.Wait()
-	return errors.Join(errs...)
+	return errs
 }
 
 // flush implements Mesh.Flush for one link.

@@ -220,7 +220,7 @@ func TestFramesArriveInOrderOnRealSockets(t *testing.T) {
 		}
 	}
 	got.check(t)
-	require.NoError(t, a.Flush(t.Context(), time.Minute))
+	require.Empty(t, a.Flush(t.Context(), time.Minute))
 	require.Zero(t, a.Stats().Peers["b"].Retained)
 	timing.Eventually(t, func() bool { _, _, ok := a.Offset("b"); return ok }, "offset")
 }

@@ -21,3 +21,10 @@ func (e *Elector) Skip(d time.Duration) {
 	e.clock.ahead.Add(int64(d))
 	e.wake()
 }
+
+// Oversleep is like Elector.Oversleep. The effect lasts until the next renewal.
+func (l *Lock) Oversleep() {
+	from := *l.validFrom.Load()
+	from.Wall -= l.grant.Store.TTL
+	l.validFrom.Store(&from)
+}

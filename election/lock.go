@@ -78,7 +78,25 @@ func (l *Lock) renewed(sent core.Now, held bool) {
 
 // Context returns a context that ends when the lock is unlocked or lost. After a loss it ends
 // before another process can take the mutex, and its cause wraps ErrDeposed.
-func (l *Lock) Context() context.Context { return l.ctx }
+func (l *Lock) Context() context.Context { return lockContext{l.ctx, l} }
+
+// A lockContext is like a leadContext, for a Lock. Unlike that, it is comparable.
+type lockContext struct {
+	context.Context
+	lock *Lock
+}
+
+// Done checks the lease and then returns the context's channel.
+func (c lockContext) Done() <-chan struct{} {
+	c.lock.valid()
+	return c.Context.Done()
+}
+
+// Err checks the lease and then returns the context's error.
+func (c lockContext) Err() error {
+	c.lock.valid()
+	return c.Context.Err()
+}
 
 // Token returns the fencing token, which increases with each acquisition of the mutex.
 func (l *Lock) Token() uint64 { return l.grant.Term }

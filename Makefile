@@ -7,9 +7,9 @@
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
 # make soak          a cluster under faults, as root: SEED=1 FOR=10m DB=postgres|mysql LINKS=tcp|fallback|sql NODES=5 RATE=4 FAULTS=regexp
-# make drills        every part through every event, on every setup, as root: CELLS=regexp PARALLEL=4 SEED=1 RELEASE=current COMPARE=1
-# make drills-proof  the cells that must find the known faults of release 0.1.3
-# make drills-matrix merge the latest results of the drills into the picture in docs
+# make drills        every part through every event, on every setup, as root: CELLS=regexp PARALLEL=4 RUNS=1 SEED=1 RELEASE=current COMPARE=1
+# make drills-proof  the cells that must catch planted faults and those of releases: FAULTS=regexp RUNS=1 PARALLEL=4
+# make drills-matrix publish in docs all runs of the drills on the commit that ran last
 # make fuzz          every fuzz target for a minute
 
 export GOFLAGS ?=
@@ -19,6 +19,8 @@ override TESTFLAGS := $(value TESTFLAGS)
 export TESTFLAGS
 override CELLS := $(value CELLS)
 export CELLS
+override FAULTS := $(value FAULTS)
+export FAULTS
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PACKAGES ?= ./...
 RUNS ?= 1
@@ -102,13 +104,13 @@ soak: setup
 
 # Without a package as its argument, go test prints each verdict at once. Debian has PgBouncer in /usr/sbin.
 run_drills = CI=true PATH="$$PATH:/usr/sbin" go -C internal/drills test -trimpath -vet=off -timeout=3h \
-	-parallel=$(PARALLEL) -seed=$(SEED) -out='$(CURDIR)/.cache/drills'
+	-parallel=$(PARALLEL) -runs=$(RUNS) -seed=$(SEED) -out='$(CURDIR)/.cache/drills'
 
 drills: setup
 	@$(run_drills) -run='^TestDrills$$' -cells="$$CELLS" -release=$(RELEASE) -compare=$(COMPARE)
 
 drills-proof: setup
-	@$(run_drills) -run='^TestKnownFaultsAreFound$$' -proof
+	@$(run_drills) -run='^TestFaultsAreCaught$$' -proof -faults="$$FAULTS"
 
 drills-matrix:
 	@$(run_drills) -run='^TestMatrixIsCurrent$$' -update

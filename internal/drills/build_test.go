@@ -23,27 +23,63 @@ const (
 	previous = "previous"
 )
 
-// firstWithForwarder is the number of the release that adds package forward.
-const firstWithForwarder = 6
+// These are the numbers of the releases that add something to the program.
+const (
+	firstWithForwarder = 6
+	// This one's manual is also the first to ask for a connect timeout with every driver.
+	firstWithBackgroundPool = 7
+)
 
-// A builder builds each variant of the program once, when the first cell needs it.
+// workingTree is the root of the repository. Abs fails only without a working directory.
+var workingTree, _ = filepath.Abs("../..")
+
+// variants has the files of which each build takes one, and the modules that have their imports.
+var variants = map[string]string{"pgx.go": ".", "redis.go": "wsfanout/redisbroker", "traced.go": "internal/connbudget/wrappertest"}
+
+func (s setup) variant() string {
+	switch {
+	case s.redis:
+		return "redis.go"
+	case s.pool == "traced":
+		return "traced.go"
+	}
+	return "pgx.go"
+}
+
+// A builder builds each variant of the program once.
 type builder struct {
-	dir    string
-	builds sync.Map // of func() error, by path
+	dir     string
+	overlay string   // plants a fault in the current version; may be empty
+	builds  sync.Map // of func() error, by path
+}
+
+// prepare builds all that a cell needs. A build beside running cells would make them miss deadlines.
+func (b *builder) prepare(t *testing.T, c cell, version string) {
+	b.program(t, version, c.setup)
+	if c.event.mixed {
+		b.program(t, previous, c.setup)
+		b.program(t, current, c.setup)
+	}
 }
 
 // program returns the path of the program for a version and a setup.
 func (b *builder) program(t *testing.T, version string, s setup) string {
-	module, omit := ".", "redis.go"
-	if s.redis {
-		module, omit = "wsfanout/redisbroker", "pgx.go"
-	}
-	sources := slices.DeleteFunc(sourcesFor(t, version), func(file string) bool { return filepath.Base(file) == omit })
-	path := filepath.Join(b.dir, version+"-without-"+strings.TrimSuffix(omit, ".go"))
-	build := func() error { return buildCurrent(module, path, sources) }
+	sources := slices.DeleteFunc(sourcesFor(t, version), func(file string) bool {
+		name := filepath.Base(file)
+		return variants[name] != "" && name != s.variant()
+	})
+	path := filepath.Join(b.dir, version+"-"+strings.TrimSuffix(s.variant(), ".go"))
+
+	build := func() error { return b.buildCurrent(s, path, sources) }
 	if version != current {
 		tree := findRelease(t, version)
-		build = func() error { return tree.Build(module, path, sources...) }
+		build = func() error {
+			workspace, err := s.writeWorkspace(path, tree.Dir)
+			if err != nil {
+				return err
+			}
+			return tree.BuildIn(workspace, ".", path, sources...)
+		}
 	}
 	once, _ := b.builds.LoadOrStore(path, sync.OnceValue(build))
 	require.NoError(t, once.(func() error)())
@@ -86,10 +122,36 @@ func findRelease(t *testing.T, version string) release.Tree {
 	return release.Tree{}
 }
 
-func buildCurrent(module, path string, sources []string) error {
-	args := []string{"build", "-buildvcs=false", "-ldflags=-w", "-o", path}
-	cmd := exec.Command("go", slices.Concat(args, buildflags.Same(), sources)...)
-	cmd.Dir = filepath.Join("../..", module)
+// writeWorkspace returns the value of GOWORK that adds the setup's module to the library in root. If
+// a release lacks that module, it gets the working tree's.
+func (s setup) writeWorkspace(program, root string) (string, error) {
+	module := variants[s.variant()]
+	if module == "." {
+		return "off", nil
+	}
+
+	dir := filepath.Join(root, module)
+	if _, err := os.Stat(dir); err != nil {
+		dir = filepath.Join(workingTree, module)
+	}
+
+	workspace := program + ".work"
+	return workspace, runGo(workspace, "work", "init", root, dir)
+}
+
+func (b *builder) buildCurrent(s setup, path string, sources []string) error {
+	workspace, err := s.writeWorkspace(path, workingTree)
+	if err != nil {
+		return err
+	}
+
+	args := []string{"build", "-buildvcs=false", "-ldflags=-w", "-overlay=" + b.overlay, "-o", path}
+	return runGo(workspace, slices.Concat(args, buildflags.Same(), sources)...)
+}
+
+func runGo(workspace string, args ...string) error {
+	cmd := exec.Command("go", args...)
+	cmd.Env = append(cmd.Environ(), "GOWORK="+workspace)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the program: %w\n%s", err, out)
 	}

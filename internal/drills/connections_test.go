@@ -12,6 +12,7 @@ import (
 // further apart. Each burst therefore meets closed connections.
 func setIdleTimeout(r *rig) {
 	r.config.Interval, r.config.Bursts = 2700*time.Millisecond, true
+	r.config.BusyConns = 0
 	r.db.exec(r.db.either("ALTER ROLE drill SET idle_session_timeout = 1300", "SET GLOBAL wait_timeout = 2"))
 }
 
@@ -30,7 +31,7 @@ func idleTimeout(r *rig, hold func()) {
 func setShortLifetime(r *rig) { r.config.Lifetime = time.Second }
 
 func shortLifetime(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "short lifetime"})()
+	defer r.fault(laws.Fault{Name: "short lifetime", Routine: true})()
 	hold()
 }
 
@@ -47,22 +48,28 @@ func killSessions(r *rig, hold func()) {
 	hold()
 }
 
-// setRequestTimeout lets the program give up on a call. Otherwise it never does, so that every
-// session that is left behind on the server, and every statement that is canceled, is the library's
-// doing.
-func setRequestTimeout(r *rig) {
-	r.config.Timeout = 3 * time.Second
-	if r.setup.driver == "postgres" {
-		// lib/pq never returns from a silent connection, so the program's own queries would lose
-		// every idle one for good, and with them the pool.
+// dropDeadlines keeps the program from giving up on a call, so that every session that is left
+// behind on the server, and every statement that is canceled, is the library's doing.
+func dropDeadlines(r *rig) { r.config.Timeout = 0 }
+
+// expectSilence gives a plain pool of lib/pq room to lose connections. That driver never returns
+// from a silent connection, so the program's own queries would lose the whole pool for good.
+func expectSilence(r *rig) {
+	if r.setup.driver == "postgres" && r.setup.pool != "router" {
 		r.config.IdleTime = time.Second
+		r.config.BusyConns = 0
+		r.config.MaxConns += appConns
+		r.history.MaxSessions += len(nodeNames) * appConns
 	}
 }
 
+// silentConnections never ends, because such a connection can wait in the pool for any time before a
+// call gets it.
+var silentConnections = laws.Fault{Name: "silent connections", Ends: everything}
+
 // silence leaves the present connections without a response for good. New ones work at once.
 func silence(r *rig, hold func()) {
-	// A silent connection can wait in the pool for any time before a call gets it.
-	r.fault(laws.Fault{Name: "silent connections", Ends: everything})
+	r.fault(silentConnections)
 	end := r.outage("silence")
 	for _, n := range r.nodes {
 		n.link.Silence()
@@ -84,30 +91,12 @@ func fullServer(r *rig, hold func()) {
 	exec(limit + "500")
 }
 
-// fullPooler has another program take every server connection of the first pooler. If there is a
-// second one, new connections reach that.
-func fullPooler(r *rig, hold func()) {
-	const clients = 25 // more than the pooler's 20 connections
-	defer r.outage("full pooler")()
-	exec, poolers := r.db.session(), r.db.poolers
-	exec("BEGIN", "LOCK orders")
-	defer exec("COMMIT")
-	other := r.db.open("postgres", poolers[0].DSN(0))
-	for range clients {
-		go other.Exec("DELETE FROM orders")
-	}
-	for _, n := range r.nodes {
-		n.link.SetTarget(poolers[len(poolers)-1].Addr())
-	}
-	hold()
-}
-
 // fullPool has a migration block the program's requests, until they have taken every connection.
 func fullPool(r *rig, hold func()) {
 	defer r.fault(laws.Fault{Name: "full pool", Blocks: needPool})()
 	r.db.alterBehindTransaction("orders", func() {
 		for _, n := range r.nodes {
-			defer n.begin("flood", 0)()
+			defer n.begin("flood")()
 		}
 		hold()
 	})
@@ -115,7 +104,7 @@ func fullPool(r *rig, hold func()) {
 
 func slowLink(r *rig, hold func()) {
 	const roundTrip = 20 * time.Millisecond
-	defer r.fault(laws.Fault{Name: "slow link"})()
+	defer r.fault(laws.Fault{Name: "slow link", Borrows: r.setup.slowConns()})()
 	for _, n := range r.nodes {
 		n.link.SetDelay(roundTrip / 2)
 		defer n.link.SetDelay(0)

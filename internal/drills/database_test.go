@@ -21,6 +21,8 @@ type servers interface {
 	Resume(i int)
 	Kill(i int)
 	Start(i int)
+	PauseReplay(i int)
+	ResumeReplay(i int)
 	Replayed()
 	Promote(i int)
 	PromoteWith(i, follower int)
@@ -43,11 +45,11 @@ type database struct {
 	poolers []*lab.Bouncer
 	admin   atomic.Pointer[sql.DB] // on the primary
 
-	password string // of appUser
+	user, password string // of the program
 }
 
 func startDatabase(t *testing.T, s setup, replicas int) *database {
-	d := &database{t: t, setup: s, password: labPassword}
+	d := &database{t: t, setup: s, user: appUser, password: labPassword}
 	switch s.server {
 	case "postgres":
 		cluster := lab.Postgres(t, replicas)
@@ -117,7 +119,7 @@ func (d *database) source(user, password, addr string) string {
 
 // appSource returns the program's data source for the server or pooler at addr.
 func (d *database) appSource(addr string) string {
-	source := d.source(appUser, d.password, addr)
+	source := d.source(d.user, d.password, addr)
 	if len(d.poolers) == 0 {
 		return source
 	}
@@ -173,8 +175,8 @@ func (d *database) column(query string) (values []string, err error) {
 // sessions returns the IDs of the program's sessions on the primary.
 func (d *database) sessions() ([]string, error) {
 	return d.column(d.either(
-		"SELECT pid FROM pg_stat_activity WHERE usename = 'drill' AND backend_type = 'client backend'",
-		"SELECT id FROM "+lab.ProcessList+" WHERE user = 'drill'"))
+		"SELECT pid FROM pg_stat_activity WHERE usename LIKE 'drill%' AND backend_type = 'client backend'",
+		"SELECT id FROM "+lab.ProcessList+" WHERE user LIKE 'drill%'"))
 }
 
 // libraryTables returns the names of the tables that the parts have created.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
@@ -24,6 +25,7 @@ import (
 // The flag -parallel of go test sets how many cells run at once.
 var (
 	pattern = flag.String("cells", `^pq/full-pool\+stall-4s$`, "a pattern for the cells, whose names are setup/event")
+	runs    = flag.Int("runs", 1, "how often each cell runs")
 	seed    = flag.Uint64("seed", 1, "chooses the pairs of events")
 	version = flag.String("release", current, "the library's version: current, previous or a release's commit")
 	compare = flag.Bool("compare", false, "repeat each failed cell on the previous release")
@@ -68,20 +70,30 @@ func TestDrills(t *testing.T) {
 	if len(cells) == 0 {
 		t.Fatalf("no cell of seed %d matches %q: use names from docs/reliability.md, such as mysql/dump", *seed, *pattern)
 	}
-	fmt.Printf("%d cells, seed %d\n", len(cells), *seed)
+
+	commit := headCommit()
+	fmt.Printf("%d cells, seed %d, commit %s\n", len(cells), *seed, commit)
 	b := &builder{dir: t.TempDir()}
 	for _, c := range cells {
+		b.prepare(t, c, *version)
+	}
+
+	for _, c := range slices.Repeat(cells, *runs) {
 		t.Run(c.name(), func(t *testing.T) {
 			t.Parallel()
-			o := c.run(t, b, *version)
-			fmt.Printf("%-40s %s\n", c.name(), o.summary())
+			o := c.run(t, b, *version, *version)
+			fmt.Printf("%-44s %s\n", c.name(), o.summary())
+			if *version == current && *out != "" {
+				require.NoError(t, matrix.Append(journal(), o.asRun(c, commit)))
+			}
 			if len(o.violations) == 0 {
 				return
 			}
+
 			t.Errorf("\n%s\nLogs: %s\nRepeat: make drills SEED=%d RELEASE=%s CELLS='^%s$'",
 				o.report(), o.dir, *seed, *version, regexp.QuoteMeta(c.name()))
 			if *compare && *version == current && !c.event.mixed {
-				t.Logf("On the previous release: %s", c.run(t, b, previous).summary())
+				t.Logf("On the previous release: %s", c.run(t, b, previous, previous).summary())
 			}
 		})
 	}
@@ -94,27 +106,33 @@ type outcome struct {
 	violations []laws.Violation
 }
 
-// run runs the cell in a subtest, at whose end its servers stop. It replaces the cell's files.
-func (c cell) run(t *testing.T, b *builder, version string) (o outcome) {
-	o.dir = filepath.Join(*out, version, c.name())
+// run runs the cell in a subtest, at whose end its servers stop. Its files are below the label.
+func (c cell) run(t *testing.T, b *builder, version, label string) (o outcome) {
+	o.dir = filepath.Join(*out, label, c.name(), time.Now().Format("20060102-150405.000000"))
 	if *out == "" {
 		o.dir = t.TempDir()
 	}
-	require.NoError(t, os.RemoveAll(o.dir))
 	require.NoError(t, os.MkdirAll(o.dir, 0o755))
-	t.Run(version, func(t *testing.T) {
-		r := &rig{t: t, setup: c.setup, builder: b, dir: o.dir, version: version}
+
+	t.Run(label, func(t *testing.T) {
+		r := &rig{t: t, setup: c.setup, builder: b, dir: o.dir, tested: version, version: version}
 		o.history = r.run(c.event)
 	})
-	var result matrix.Result
+
 	if o.history != nil {
 		o.violations = o.history.Judge()
-		result = matrix.NewResult(o.broken(), o.history.Stalls())
 		writeJSON(t, filepath.Join(o.dir, "history.json"), o.history)
 		require.NoError(t, os.WriteFile(filepath.Join(o.dir, "report.txt"), []byte(o.report()), 0o644))
 	}
-	writeJSON(t, filepath.Join(o.dir, "result.json"), result)
 	return o
+}
+
+func (o outcome) asRun(c cell, commit string) matrix.Run {
+	run := matrix.Run{Cell: c.name(), Commit: commit, Ended: time.Now().UTC(), Broken: o.broken()}
+	if o.history != nil {
+		run.Stalls = o.history.Stalls()
+	}
+	return run
 }
 
 func (o outcome) broken() (names []string) {
@@ -136,7 +154,7 @@ func (o outcome) summary() string {
 
 // report returns the first violations of each law, and the timeline.
 func (o outcome) report() string {
-	const maxPerLaw = 12
+	const maxPerLaw = 8
 	var text strings.Builder
 	count := map[string]int{}
 	for _, v := range o.violations {

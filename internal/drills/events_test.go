@@ -18,14 +18,15 @@ type event struct {
 
 	prepare  func(r *rig) // runs before the nodes start; may be nil
 	standbys int
-	special  bool // it needs a server that the plain setups lack
+	special  bool // it needs a server that the taught setups lack
 	mixed    bool // it runs both releases, so there is no run on the previous one to compare with
 }
 
 const (
-	brief  = 4 * time.Second  // outlasts a lease
-	medium = 10 * time.Second // outlasts the timeout of a background statement
-	long   = 20 * time.Second // outlasts laws.Bound, so the checks must report it
+	brief    = 4 * time.Second  // outlasts a lease
+	medium   = 10 * time.Second // outlasts the timeout of a background statement
+	long     = 20 * time.Second // outlasts laws.Bound, so the checks must report it
+	veryLong = 36 * time.Second // outlasts the QueryTimeout of a router, and its margin
 )
 
 // An eventGroup is a section of the matrix.
@@ -36,7 +37,7 @@ type eventGroup struct {
 
 var eventGroups = []eventGroup{
 	{"Maintenance", []event{
-		{name: "dump", run: defaultDump, length: long},
+		{name: "dump", run: defaultDump, length: long, prepare: dropDeadlines},
 		{name: "documented-dump", run: documentedDump, length: brief},
 		{name: "restore", run: restore},
 		{name: "export", run: export, length: medium},
@@ -45,38 +46,47 @@ var eventGroups = []eventGroup{
 		{name: "vacuum", run: vacuum},
 		{name: "read-only", run: readOnly, length: long},
 		{name: "password", run: changePassword, length: brief, prepare: requirePassword},
+		{name: "rotation", run: rotateUser, length: brief, prepare: expectRotation},
+		{name: "bulk", run: bulk},
+		{name: "unknown-zone", run: unknownZone, length: 2 * brief},
 	}},
 	{"Connections", []event{
 		{name: "idle-timeout", run: idleTimeout, length: long, prepare: setIdleTimeout},
 		{name: "short-lifetime", run: shortLifetime, length: brief, prepare: setShortLifetime},
 		{name: "killed-sessions", run: killSessions, length: brief},
-		{name: "silence", run: silence, length: medium, prepare: setRequestTimeout},
+		{name: "silence", run: silence, length: medium, prepare: expectSilence},
 		{name: "full-server", run: fullServer, length: medium},
 		{name: "full-pooler", run: fullPooler, length: medium, special: true},
+		{name: "paused-pooler", run: pausePooler, length: long, prepare: dropDeadlines, special: true},
 		{name: "full-pool", run: fullPool, length: long},
 		{name: "slow-link", run: slowLink, length: medium},
 	}},
 	{"Servers", []event{
 		{name: "stall-4s", run: stall, length: brief},
-		{name: "stall-20s", run: stall, length: long},
+		{name: "stall-20s", run: stall, length: long, prepare: dropDeadlines},
+		{name: "stall-45s", run: withCommit(stall), length: 45 * time.Second},
+		{name: "missing-standby", run: withCommit(missingStandby), length: veryLong},
 		{name: "restart", run: restart, length: brief},
 		{name: "switchover", run: switchover, standbys: 1},
+		{name: "lost-host", run: loseHost, length: 2 * brief, prepare: expectLostHost, standbys: 1},
 		{name: "full-disk", run: fullDisk, length: medium, prepare: useOwnDisk},
 		{name: "service-down", run: serviceDown, length: medium},
 		{name: "replica-stall", run: stallReplica, length: medium, special: true},
+		{name: "replica-lag", run: lagReplica, length: brief, special: true},
 		{name: "redis-restart", run: restartRedis, length: long, special: true},
 	}},
 	{"Nodes", []event{
 		{name: "kill", run: onLeader(kill), length: brief},
-		{name: "kill-in-fence", run: inFence(kill, rigTimeout), length: brief},
-		{name: "kill-in-mutex", run: inMutex(kill), length: brief},
+		{name: "kill-in-fence", run: duringStatement("hold fence", kill), length: brief},
+		{name: "kill-in-mutex", run: during("hold mutex", kill), length: brief},
 		{name: "freeze", run: onLeader(freeze), length: brief},
-		{name: "freeze-in-fence", run: inFence(freeze, 0), length: brief},
-		{name: "freeze-in-mutex", run: inMutex(freeze), length: brief},
+		{name: "freeze-in-fence", run: during("hold fence", freeze), length: brief},
+		{name: "freeze-in-mutex", run: during("hold mutex", freeze), length: brief},
 		{name: "cut", run: onLeader(cut), length: long},
 		// A takeover can succeed by the chance of which connection it gets.
-		{name: "cut-in-fence", run: repeated(3, inFence(cut, rigTimeout)), length: brief},
-		{name: "cut-in-mutex", run: inMutex(cut), length: brief},
+		{name: "cut-in-fence", run: repeated(3, duringStatement("hold fence", cut)), length: brief},
+		{name: "cut-in-mutex", run: during("hold mutex", cut), length: brief},
+		{name: "cut-in-mutex-fence", run: duringStatement("hold mutex fence", cut), length: brief},
 		{name: "deploy", run: rollTo(current), prepare: startOn(previous), mixed: true},
 		{name: "rollback", run: rollTo(previous), prepare: startOn(current), mixed: true},
 	}},
@@ -84,9 +94,9 @@ var eventGroups = []eventGroup{
 
 var (
 	// everything is what a fault ends if it breaks connections.
-	everything = slices.Concat(laws.Statements, laws.Calls)
+	everything = slices.Concat(laws.Statements, laws.Calls, laws.JointCalls)
 	// newWork is what a fault ends if it refuses writes or logins, but leaves sessions alone.
-	newWork = slices.Concat([]string{"queries", "order", "commit"}, laws.Calls)
+	newWork = slices.Concat([]string{"queries", "reads", "order", "commit"}, laws.Calls)
 )
 
 func repeated(times int, run func(*rig, func())) func(*rig, func()) {
@@ -112,13 +122,15 @@ var (
 	secondOfPair = []string{"killed-sessions", "stall-4s", "freeze", "cut"}
 )
 
-// randomPairs is how many pairs the seed adds. Each runs on every plain setup.
-const randomPairs = 3
+// randomPairs is how many pairs the seed adds. Each runs on every taught setup.
+const randomPairs = 2
 
 func pairs(seed uint64) []event {
-	chosen := []event{pair("full-pool", "stall-4s")}
+	chosen := []event{pair("full-pool", "stall-4s"), pair("full-pool", "killed-sessions")}
+	total := len(chosen) + randomPairs
+
 	random := rand.New(rand.NewPCG(seed, 0))
-	for len(chosen) <= randomPairs {
+	for len(chosen) < total {
 		next := pair(firstOfPair[random.IntN(len(firstOfPair))], secondOfPair[random.IntN(len(secondOfPair))])
 		if !slices.ContainsFunc(chosen, func(e event) bool { return e.name == next.name }) {
 			chosen = append(chosen, next)

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"io"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/stretchr/testify/require"
 
@@ -66,7 +66,7 @@ func (d *database) dump(options string, hold func()) *bytes.Buffer {
 // that writes to two tables can deadlock with that.
 func defaultDump(r *rig, hold func()) {
 	if r.db.isPostgres() {
-		defer r.fault(laws.Fault{Name: "dump"})()
+		defer r.fault(laws.Fault{Name: "dump", Routine: true})()
 	} else {
 		defer r.outage("dump", "commit")()
 	}
@@ -74,14 +74,14 @@ func defaultDump(r *rig, hold func()) {
 }
 
 func documentedDump(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "dump"})()
+	defer r.fault(laws.Fault{Name: "dump", Routine: true})()
 	r.db.dump(dumpOptions[r.setup.server], hold)
 }
 
 // restore kills the nodes before the dump. It then has live leases and running jobs, like one of a
 // running cluster, but lacks no acknowledged write.
 func restore(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "restore", Stops: true, Ends: everything})()
+	defer r.fault(laws.Fault{Name: "restore", Stops: true, Ends: everything, Loses: nodeNames})()
 	for _, n := range r.nodes {
 		n.kill()
 	}
@@ -101,8 +101,8 @@ func restore(r *rig, hold func()) {
 
 // export has a user without the right to write download a large file, which the program replaces.
 func export(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "export"})()
-	defer r.nodes[0].begin("export", 0)()
+	defer r.fault(laws.Fault{Name: "export", Routine: true})()
+	defer r.nodes[0].begin("export")()
 	hold()
 }
 
@@ -115,17 +115,37 @@ func readLock(r *rig, hold func()) {
 		defer exec("ROLLBACK")
 	case r.db.isPostgres():
 		defer r.outage("read lock")()
-		// PostgreSQL has no global lock. Taking all tables or none avoids a deadlock.
-		exec("BEGIN", `DO $$ BEGIN LOOP BEGIN
-			LOCK ledger, `+strings.Join(r.db.libraryTables(), ", ")+` IN EXCLUSIVE MODE NOWAIT; RETURN;
-			EXCEPTION WHEN lock_not_available THEN PERFORM pg_sleep(0.01); END; END LOOP; END $$`)
-		defer exec("ROLLBACK")
+		defer r.db.lockTables(append(r.db.libraryTables(), "ledger"))()
 	default:
 		defer r.outage("read lock")()
 		exec("FLUSH TABLES WITH READ LOCK")
 		defer exec("UNLOCK TABLES")
 	}
 	hold()
+}
+
+// lockTables stands in for a global read lock, which PostgreSQL lacks. Each table has its own session,
+// which avoids deadlocks. A request for a lock blocks later writers even while it waits.
+func (d *database) lockTables(tables []string) (unlock func()) {
+	unlocked := make(chan struct{})
+	var sessions sync.WaitGroup
+	for _, table := range tables {
+		tx, err := d.admin.Load().Begin()
+		require.NoError(d.t, err)
+
+		sessions.Go(func() {
+			defer tx.Rollback()
+			if _, err := tx.Exec("LOCK " + table + " IN EXCLUSIVE MODE"); err != nil {
+				d.t.Errorf("lock %s: %v", table, err)
+			}
+			<-unlocked
+		})
+	}
+
+	return func() {
+		close(unlocked)
+		sessions.Wait()
+	}
 }
 
 // alterBehindTransaction has ALTER TABLE wait for an open transaction, so that every later
@@ -145,7 +165,7 @@ func (d *database) alterBehindTransaction(table string, hold func()) {
 
 // alterJobTable is what an upgrade of the library does during a backup.
 func alterJobTable(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "alter", Blocks: needJobTable})()
+	defer r.fault(laws.Fault{Name: "alter", Blocks: needJobTable, Borrows: r.setup.slowConns()})()
 	r.db.alterBehindTransaction("nines_jobs", hold)
 }
 
@@ -167,28 +187,27 @@ func readOnly(r *rig, hold func()) {
 	r.db.SetReadOnly(0, false)
 }
 
-// requirePassword makes PostgreSQL check the program's password, which lab's servers do not.
-func requirePassword(r *rig) {
-	if !r.db.isPostgres() {
-		return
+// bulk commits a backlog into the outbox, which a slow reader follows.
+func bulk(r *rig, _ func()) {
+	defer r.fault(laws.Fault{Name: "bulk commit", Borrows: r.setup.slowConns()})()
+
+	committed := func() {}
+	if r.db.isSQLite() {
+		committed = r.outage("long write") // It has one writer.
 	}
-	r.db.setPassword(labPassword)
-	file, err := r.db.column("SHOW hba_file")
-	require.NoError(r.t, err)
-	const rules = "host all drill 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n"
-	require.NoError(r.t, os.WriteFile(file[0], []byte(rules), 0o600))
-	r.db.exec("SELECT pg_reload_conf()")
+	r.bystander().begin("bulk")
+	committed()
+
+	r.await(rigTimeout, func(h *laws.History) bool { return len(h.Select("bulk", "")) > 0 })
 }
 
-func (d *database) setPassword(password string) {
-	d.password = password
-	d.exec(d.either("ALTER ROLE drill PASSWORD '", "ALTER USER drill@'127.0.0.1' IDENTIFIED BY '") + password + "'")
-}
+// unknownZone imitates schedules that were set by a node with a newer database of time zones.
+func unknownZone(r *rig, hold func()) {
+	const reminders = " WHERE name LIKE 'reminder-%'"
+	r.bystander().begin("set reminders")
 
-// changePassword refuses the logins of each node until it has restarted with the new password.
-func changePassword(r *rig, hold func()) {
-	defer r.outage("old password", newWork...)()
-	r.db.setPassword("changed")
+	defer r.fault(laws.Fault{Name: "unknown zone"})()
+	r.db.exec("UPDATE nines_job_schedules SET zone = 'Europe/Atlantis'" + reminders)
 	hold()
-	r.replaceNodes()
+	r.db.exec("DELETE FROM nines_job_schedules" + reminders)
 }

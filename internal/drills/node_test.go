@@ -7,8 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -18,7 +16,6 @@ import (
 	"github.com/nines-go/nines/internal/drills/laws"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
-	"github.com/nines-go/nines/wsfanout/client"
 )
 
 // programConfig is the argument of the program.
@@ -28,11 +25,14 @@ type programConfig struct {
 	ClusterAddr string
 	Redis       string
 
-	Driver, Pool               string
-	DSN, ReplicaDSN, ReaderDSN string
-	Pooler, Listener           bool
-	MaxConns                   int
-	Lifetime, IdleTime         time.Duration // of a connection
+	Driver, Pool              string
+	DSN, ReaderDSN            string
+	Replicas                  []string
+	MovingSource              bool // the command "move source" applies
+	Pooler, Listener          bool
+	MaxConns, BackgroundConns int
+	BusyConns                 int           // how many connections a web node keeps in use
+	Lifetime, IdleTime        time.Duration // of a connection
 
 	Epoch    time.Time     // from which the records count
 	Interval time.Duration // between two calls of a part
@@ -83,12 +83,27 @@ func (n *node) config() programConfig {
 	cfg.Name, cfg.Addr, cfg.ClusterAddr = n.name, n.addr, n.clusterAddr
 	cfg.DSN, cfg.ReaderDSN = db.file, db.readerSource()
 	if n.link != nil {
-		cfg.DSN = db.appSource(n.link.Addr())
+		cfg.DSN = n.rig.source(n.link.Addr())
 	}
 	if n.rig.setup.replica {
-		cfg.ReplicaDSN = db.appSource(db.Addr(1))
+		cfg.Replicas = []string{n.rig.source(db.Addr(1))}
+	}
+
+	if n.rig.setup.twoPools && isAtLeast(n.rig.t, n.rig.version, firstWithBackgroundPool) {
+		cfg.MaxConns -= libraryConns
+		cfg.BackgroundConns = backgroundConns
 	}
 	return cfg
+}
+
+// source returns the program's data source for addr, with a connect timeout if the manual of its
+// version asks for one.
+func (r *rig) source(addr string) string {
+	source := r.db.appSource(addr)
+	if r.setup.driver == "postgres" || isAtLeast(r.t, r.version, firstWithBackgroundPool) {
+		source += fmt.Sprintf(r.db.either("&connect_timeout=%.0f", "?timeout=%.0fs"), connectTimeout.Seconds())
+	}
+	return source
 }
 
 // start runs a new process, with the rig's present version.
@@ -118,6 +133,8 @@ func (n *node) start() {
 	p := &process{cmd: cmd, commands: json.NewEncoder(stdin), exited: make(chan struct{})}
 	n.process = p
 	t.Cleanup(p.kill)
+
+	tested := r.version == r.tested // No change can quiet the other release of a deploy.
 	go func() {
 		defer close(p.exited)
 		for records := json.NewDecoder(stdout); ; {
@@ -125,7 +142,9 @@ func (n *node) start() {
 			if records.Decode(&record) != nil {
 				break
 			}
-			r.add(record)
+			if tested || record.Op != "log" {
+				r.add(record)
+			}
 		}
 		_ = cmd.Wait()
 		if !p.stopping.Load() || cmd.ProcessState.ExitCode() > 0 {
@@ -154,15 +173,15 @@ func (p *process) shutDown() {
 
 // begin has the process begin a piece of long work, and waits until that is in flight. The result
 // lets the work finish.
-func (n *node) begin(op string, statement time.Duration) (finish func()) {
-	finish, err := n.tryToBegin(op, statement)
+func (n *node) begin(op string, args ...string) (finish func()) {
+	finish, err := n.tryToBegin(op, args...)
 	require.NoError(n.rig.t, err)
 	return finish
 }
 
-func (n *node) tryToBegin(op string, statement time.Duration) (finish func(), err error) {
+func (n *node) tryToBegin(op string, args ...string) (finish func(), err error) {
 	r, p, since := n.rig, n.process, n.rig.now()
-	require.NoError(r.t, p.commands.Encode(map[string]any{"Op": op, "Length": statement}))
+	require.NoError(r.t, p.commands.Encode(map[string]any{"Op": op, "Args": args}))
 	var outcome laws.Record
 	responded := r.await(rigTimeout, func(h *laws.History) bool {
 		return slices.ContainsFunc(h.Records, func(record laws.Record) bool {
@@ -178,34 +197,4 @@ func (n *node) tryToBegin(op string, statement time.Duration) (finish func(), er
 		r.longWork = append(r.longWork, laws.Record{Node: n.name, Op: op, Start: since})
 	}
 	return func() { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) }, nil // It may be dead.
-}
-
-// subscribe connects a WebSocket to the node, which resumes there whenever it has lost its
-// connection. The Start of a message's record is the time at which it was sent.
-func (n *node) subscribe() error {
-	r := n.rig
-	c, err := client.Dial(r.t.Context(), client.Config{
-		URLs: []string{"ws://" + n.addr + "/ws"}, Transport: client.WebSocket,
-		Topics:   append([]string{"outbox"}, nodeNames...),
-		MinRetry: pollInterval, MaxRetry: 2 * pollInterval,
-		OnMessage: func(m client.Message) {
-			record := laws.Record{Node: n.name, Op: "messages", End: r.now(), Name: strings.Trim(string(m.Data), `"`)}
-			if m.Topic == "outbox" {
-				record.Op = "outbox"
-			}
-			_, sent, _ := strings.Cut(record.Name, "-")
-			nanoseconds, _ := strconv.ParseInt(sent, 10, 64)
-			record.Start = time.Duration(nanoseconds)
-			r.add(record)
-		},
-		OnGap: func(gap client.Gap) {
-			if !gap.Filled {
-				r.add(laws.Record{Node: n.name, Op: "gap", End: r.now(), Name: gap.Topic, Err: gap.Reason})
-			}
-		},
-	})
-	if err == nil {
-		r.t.Cleanup(func() { c.Close() })
-	}
-	return err
 }

@@ -1,51 +1,154 @@
 package drills
 
 import (
+	"bytes"
 	"flag"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/mutant"
 )
 
-var proof = flag.Bool("proof", false, "run the cells that must find the known faults of a release")
+var (
+	proof  = flag.Bool("proof", false, "run the cells that must catch planted faults and those of releases")
+	faults = flag.String("faults", "", "a pattern for the names of the faults that -proof tries")
+)
 
-// faultyRelease is 0.1.3.
-const faultyRelease = "c5f36152"
+// releases has the commit of each release that has known faults.
+var releases = map[string]string{"0.1.3": "c5f36152", "0.1.4": "0a8804cf"}
 
-// knownFaults were found in faultyRelease by other means. Each has a pattern for its violation.
-var knownFaults = []struct{ fault, cell, violation string }{
-	{"a leader that stalls behind its fence is not replaced", "mysql/cut-in-fence", `^back: .* leader on any node`},
-	{"a dump uses up the server's connections", "mysql/dump", `^guest: .* sessions`},
-	{"a stall beside a full pool stops the heartbeats", "pgx/full-pool+stall-4s", `^back: .* (leader|publish|proxy) on`},
-	{"silent connections stop the jobs", "pq/silence", `^back: .* (jobs|schedule) on`},
-	{"TryLock fails on a closed connection", "pq/idle-timeout", `^guest: .* trylock .* bad connection`},
-	{"a busy pooler ends healthy work", "two-pgbouncers/full-pooler", `^guest: .* (statement|transaction) on`},
-	{"a reader that cannot write loses its download", "sqlite/export", `^guest: .* export on`},
-	{"a worker takes the web nodes out of rotation", "pgx/service-down", `^honest: .* unready`},
+// knownFaults were found in releases by other means. Each has a pattern for its violation.
+var knownFaults = []struct{ release, name, cell, violation string }{
+	{"0.1.3", "fenced-leader-is-not-replaced", "mysql/cut-in-fence", `^back: .* leader on any node`},
+	{"0.1.3", "dump-fills-server", "one-pool-mysql/dump", `^guest: .* sessions`},
+	{"0.1.3", "full-pool-stops-heartbeats", "one-pool-pgx/full-pool+stall-4s", `^back: .* (leader|publish|proxy) on`},
+	{"0.1.3", "silence-stops-jobs", "one-pool-pq/silence", `^back: .* (jobs|schedule) on`},
+	{"0.1.3", "trylock-fails-when-idle", "pq/idle-timeout", `^guest: .* trylock .* bad connection`},
+	{"0.1.3", "busy-pooler-ends-work", "two-pgbouncers/full-pooler", `^guest: .* (statement|transaction) on`},
+	{"0.1.3", "reader-loses-download", "sqlite/export", `^guest: .* export on`},
+	{"0.1.3", "worker-makes-web-unready", "pgx/service-down", `^honest: .* unready`},
+
+	{"0.1.4", "no-mutex-after-restart", "one-pool-pgx/restart", `^back: .* (mutex|trylock) on`},
+	{"0.1.4", "locked-table-takes-pool", "one-pool-pgx/alter", `^guest: .* held \d+ connections .* share is 8`},
+	{"0.1.4", "rotation-stops-cluster", "one-pool-pgx/rotation", `^back: .* (leader|publish) on`},
+	{"0.1.4", "lost-host-is-not-left", "one-pool-pgx/lost-host", `^back: .* (queries|reads|enqueue) on`},
+	{"0.1.4", "read-only-restarts-leader", "pgx/read-only", `^back: .* leader began anew`},
+	{"0.1.4", "probes-fill-pooler", "two-pgbouncers/paused-pooler", `^guest: .* clients`},
+	{"0.1.4", "waiting-commit-is-ended", "router-pgx/missing-standby", `^guest: .* long commit on`},
+	{"0.1.4", "bulk-overruns-reader", "pgx/bulk", `^safe: .* a slow reader`},
+	{"0.1.4", "unknown-zone-floods-log", "pgx/unknown-zone", `^quiet: .* lines in`},
+}
+
+// reachedMark is what a planted fault writes to its node's log.
+const reachedMark = "the planted fault was reached"
+
+func (p plant) overlay(t *testing.T) string {
+	code := strings.NewReplacer("ANCHOR", p.anchor, "REACHED", fmt.Sprintf("println(%q)", reachedMark)).Replace(p.code)
+	return mutant.Patch{{filepath.Join(workingTree, p.file), p.anchor, code}}.Overlay(t)
+}
+
+// If this fails after a change to the library, move the anchor in plants_test.go, and run make
+// drills-proof with the plant's name as FAULTS.
+func TestPlantsFitTheLibrary(t *testing.T) {
+	for _, p := range plants {
+		t.Run(p.name, func(t *testing.T) {
+			p.overlay(t)
+			cellNamed(t, p.cell)
+			require.Contains(t, p.code, "REACHED")
+		})
+	}
+	for _, known := range knownFaults {
+		cellNamed(t, known.cell)
+	}
+}
+
+// A trial is a cell that must report a violation, with a faulty build of the program.
+type trial struct {
+	name      string
+	cell      cell
+	violation string
+	builder   *builder
+	version   string
+}
+
+func selectTrials(t *testing.T) (trials []trial) {
+	selected, err := regexp.Compile(*faults)
+	require.NoError(t, err, "FAULTS must be a regular expression")
+
+	for _, p := range plants {
+		if selected.MatchString(p.name) {
+			planted := &builder{dir: t.TempDir(), overlay: p.overlay(t)}
+			trials = append(trials, trial{p.name, cellNamed(t, p.cell), p.violation, planted, current})
+		}
+	}
+
+	released := &builder{dir: t.TempDir()}
+	for _, known := range knownFaults {
+		if name := known.release + "-" + known.name; selected.MatchString(name) {
+			trials = append(trials, trial{name, cellNamed(t, known.cell), known.violation, released, releases[known.release]})
+		}
+	}
+
+	require.NotEmpty(t, trials, "no fault matches %q: use names from plants_test.go or proof_test.go", *faults)
+	return trials
 }
 
 // The drills are worth only as much as they find. Run this after a change to the program or a law.
-func TestKnownFaultsAreFound(t *testing.T) {
+func TestFaultsAreCaught(t *testing.T) {
 	if !*proof {
 		t.Skip("make drills-proof runs this")
 	}
-	b, cells := &builder{dir: t.TempDir()}, allCells()
-	for _, known := range knownFaults {
-		t.Run(known.cell, func(t *testing.T) {
-			t.Parallel()
-			o := cells[slices.IndexFunc(cells, func(c cell) bool { return c.name() == known.cell })].run(t, b, faultyRelease)
-			require.NotNil(t, o.history, o.summary())
-			want := regexp.MustCompile(known.violation)
-			for _, v := range o.violations {
-				if want.MatchString(v.String()) {
-					fmt.Printf("%s found that %s\n\t%v\n", known.cell, known.fault, v)
-					return
-				}
-			}
-			t.Errorf("the cell has not found that %s\n%s", known.fault, o.report())
-		})
+
+	trials := selectTrials(t)
+	fmt.Printf("%d faults, commit %s\n", len(trials), headCommit())
+	for _, tr := range trials {
+		tr.builder.prepare(t, tr.cell, tr.version)
 	}
+
+	for _, tr := range slices.Repeat(trials, *runs) {
+		t.Run(tr.name, tr.run)
+	}
+}
+
+func (tr trial) run(t *testing.T) {
+	t.Parallel()
+	o := tr.cell.run(t, tr.builder, tr.version, tr.name)
+	require.NotNil(t, o.history, o.summary())
+
+	if tr.builder.overlay != "" && !o.reachedPlant(t) {
+		fmt.Printf("%-36s NOT REACHED in %s\n", tr.name, tr.cell.name())
+		t.Fatalf("the planted code has not run; see the logs in %s", o.dir)
+	}
+
+	want := regexp.MustCompile(tr.violation)
+	for _, v := range o.violations {
+		if want.MatchString(v.String()) {
+			fmt.Printf("%-36s caught in %s by %v\n", tr.name, tr.cell.name(), v)
+			return
+		}
+	}
+	fmt.Printf("%-36s MISSED in %s\n", tr.name, tr.cell.name())
+	t.Errorf("no violation matches %q; see the logs in %s\n%s", want, o.dir, o.report())
+}
+
+func (o outcome) reachedPlant(t *testing.T) bool {
+	return slices.ContainsFunc(nodeNames, func(name string) bool {
+		log, err := os.ReadFile(filepath.Join(o.dir, name+".log"))
+		require.NoError(t, err)
+		return bytes.Contains(log, []byte(reachedMark))
+	})
+}
+
+func cellNamed(t *testing.T, name string) cell {
+	cells := allCells()
+	i := slices.IndexFunc(cells, func(c cell) bool { return c.name() == name })
+	require.GreaterOrEqual(t, i, 0, "there is no cell %s", name)
+	return cells[i]
 }

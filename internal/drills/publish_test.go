@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,24 +20,52 @@ var update = flag.Bool("update", false, "merge the results in -out into the publ
 
 const published = "../../docs/reliability"
 
+// journal returns the file to which each run of the current version is appended.
+func journal() string { return filepath.Join(*out, "runs.jsonl") }
+
+// uncommitted stands for code that is in no commit.
+const uncommitted = "none"
+
+// headCommit returns the commit whose code is in the working tree.
+func headCommit() string {
+	changes, err := exec.Command("git", "-C", "../..", "status", "--porcelain", "--", ":!docs", ":!*.md").Output()
+	if err != nil || len(changes) > 0 {
+		return uncommitted
+	}
+
+	commit, err := exec.Command("git", "rev-parse", "HEAD").Output()
+	if err != nil {
+		return uncommitted
+	}
+	return strings.TrimSpace(string(commit))
+}
+
 func TestMatrixIsCurrent(t *testing.T) {
 	var names []string
 	for _, c := range allCells() {
 		names = append(names, c.name())
 	}
-	results, err := matrix.Merge(published+".json", filepath.Join(*out, current), names)
+	results, err := matrix.Load(published + ".json")
 	require.NoError(t, err)
+
+	if *update {
+		require.NoError(t, results.Merge(journal()))
+		require.NotEqual(t, uncommitted, results.Commit, "the last run had uncommitted code: commit it, and run the drills again")
+	}
+	results.Keep(names)
 	picture := results.SVG(layout())
+
 	if *update {
 		require.NoError(t, results.Save(published+".json"))
 		require.NoError(t, os.WriteFile(published+".svg", picture, 0o644))
 		for _, name := range names {
-			if broken := results[name].Broken; len(broken) > 0 {
-				fmt.Printf("%-40s breaks %s\n", name, strings.Join(broken, ", "))
+			if r := results.Cells[name]; r.Failures > 0 {
+				fmt.Printf("%-44s failed %d of %d runs: %s\n", name, r.Failures, r.Runs, strings.Join(r.Broken, ", "))
 			}
 		}
 		fmt.Println(results.Summary())
 	}
+
 	stored, err := os.ReadFile(published + ".svg")
 	require.NoError(t, err)
 	require.True(t, slices.Equal(picture, stored), "the picture is outdated: run make drills-matrix")

@@ -17,6 +17,9 @@ const (
 	// rigTimeout bounds the waits that no law is about. It only detects hangs.
 	rigTimeout   = time.Minute
 	pollInterval = 250 * time.Millisecond
+
+	requestTimeout = 2 * time.Second
+	busyConns      = appConns - 3 // A burst takes the rest.
 )
 
 var (
@@ -30,6 +33,7 @@ type rig struct {
 	setup   setup
 	builder *builder
 	dir     string        // for logs
+	tested  string        // the version that the cell is about
 	version string        // of the next process that starts
 	config  programConfig // what all nodes have in common
 
@@ -47,23 +51,64 @@ type rig struct {
 func (r *rig) run(e event) *laws.History {
 	r.startServers(e)
 	r.startNodes()
-	// Events strike the leader, so the long work is on the other web node.
-	bystander := r.nodes[0]
-	if bystander == r.leader() {
-		bystander = r.nodes[1]
-	}
+
+	bystander := r.bystander()
 	finishers := []func(){
-		bystander.begin("download", 0),
-		bystander.begin("transaction", 0),
-		bystander.begin("statement", e.length+2*time.Second),
+		bystander.begin("download"),
+		bystander.begin("transaction"),
+		bystander.begin("statement", (e.length + 2*time.Second).String()),
 	}
+
 	e.run(r, func() { r.wait(e.length) })
 	r.settle()
 	r.update(func(h *laws.History) { h.Settled = r.now() })
+
 	for _, finish := range finishers {
 		finish()
 	}
-	return r.conclude()
+	r.auditFiles(bystander)
+	h := r.conclude()
+	h.Stop = r.stopNodes()
+	return h
+}
+
+// bystander returns a web node that does not lead, and that events therefore do not strike.
+func (r *rig) bystander() *node {
+	if r.nodes[0] == r.leader() {
+		return r.nodes[1]
+	}
+	return r.nodes[0]
+}
+
+// auditFiles has a node read every file that was acknowledged.
+func (r *rig) auditFiles(n *node) {
+	h := r.snapshot()
+	if h.Stuck() {
+		return // That breaks a law already, and the node may have exited.
+	}
+
+	var keys []string
+	for _, file := range h.Select("files", "") {
+		if file.Err == "" {
+			keys = append(keys, file.Name)
+		}
+	}
+	n.begin("audit", keys...)
+}
+
+// stopNodes shuts all nodes down at once, and returns their log lines and failed exits.
+func (r *rig) stopNodes() []laws.Record {
+	since := r.now()
+
+	var stopping sync.WaitGroup
+	for _, n := range r.nodes {
+		stopping.Go(n.shutDown)
+	}
+	stopping.Wait()
+
+	h := r.snapshot()
+	records := slices.Concat(h.Select("log", ""), h.Select("exit", ""))
+	return slices.DeleteFunc(records, func(record laws.Record) bool { return record.End < since })
 }
 
 func (r *rig) startServers(e event) {
@@ -75,9 +120,17 @@ func (r *rig) startServers(e event) {
 	r.db = startDatabase(r.t, s, replicas)
 	r.config = programConfig{
 		Driver: s.driver, Pool: s.pool, Pooler: s.poolers > 0, Listener: s.listener,
-		MaxConns: poolSize, Interval: time.Second,
+		MaxConns: appConns + libraryConns, BusyConns: busyConns, Interval: time.Second, Timeout: requestTimeout,
 	}
-	r.history = laws.History{Nodes: nodeNames, Web: webNames, MaxSessions: len(nodeNames) * (poolSize + s.extraConns)}
+	if r.db.isSQLite() {
+		r.config.BusyConns = 0 // It has no server whose connections could run out.
+	}
+
+	r.history = laws.History{
+		Nodes: nodeNames, Web: webNames, Subscribers: slices.Concat(webNames, []string{slowSubscriber}),
+		MaxSessions: len(nodeNames) * s.maxSessions(), KeepsAbandoned: s.driver == "mysql", Shares: s.shares(),
+	}
+
 	if s.redis {
 		r.redis = lab.Redis(r.t, "redis")
 		r.config.Redis = r.redis.Addr()
@@ -87,24 +140,33 @@ func (r *rig) startServers(e event) {
 	}
 }
 
-// startNodes starts all nodes at once, and waits until every part works and passes its check.
+// startNodes starts the nodes, and waits until every part works and passes its check. The first
+// starts alone, so that it leads and has no older node to hand over to.
 func (r *rig) startNodes() {
 	r.config.Epoch = time.Now().Round(0) // The processes share only the wall clock.
 	r.history.Epoch = r.config.Epoch
-	for _, name := range nodeNames {
-		n := r.newNode(name)
-		r.nodes = append(r.nodes, n)
-		n.start()
-	}
 	formed := func(condition func(*laws.History) bool) {
 		if !r.await(rigTimeout, condition) {
 			h := r.snapshot()
 			r.t.Fatalf("the cluster has not formed; see the logs in %s\n%s", r.dir, h.Timeline())
 		}
 	}
-	for _, n := range r.nodes[:len(webNames)] {
-		formed(func(h *laws.History) bool { return len(h.Select("ready", n.name)) > 0 && n.subscribe() == nil })
+
+	for _, name := range nodeNames {
+		n := r.newNode(name)
+		r.nodes = append(r.nodes, n)
+		n.start()
+		formed(func(h *laws.History) bool { return len(h.Select("leader", "")) > 0 && len(h.Select("duty", "")) > 0 })
 	}
+
+	for _, n := range r.nodes[:len(webNames)] {
+		formed(func(h *laws.History) bool {
+			return len(h.Select("ready", n.name)) > 0 && r.subscribe(n.name, 0, n) == nil
+		})
+	}
+	formed(func(*laws.History) bool {
+		return r.subscribe(slowSubscriber, slowReadTime, r.nodes[:len(webNames)]...) == nil
+	})
 	formed(func(h *laws.History) bool {
 		return len(h.Stalled(0, true)) == 0 && len(h.FailingChecks()) == 0
 	})
@@ -137,7 +199,11 @@ func (r *rig) conclude() (final *laws.History) {
 			return len(h.Select(w.Op, w.Node)) > 0 || !h.Spares(w.Op, w.Node, w.Start, h.End)
 		})
 	}
-	r.await(laws.Bound, func(h *laws.History) bool { return len(h.FailingChecks())+len(hanging(h)) == 0 })
+	r.await(laws.Bound, func(h *laws.History) bool {
+		sampled := h.End > h.Settled+2*time.Second
+		return sampled && len(h.FailingChecks())+len(hanging(h))+len(h.Unreturned()) == 0
+	})
+
 	// A job may first wait for its lease to expire, and then for its backoff.
 	r.await(2*laws.Bound, func(h *laws.History) bool {
 		final, h.Ledger = h, r.readLedger()
@@ -145,7 +211,7 @@ func (r *rig) conclude() (final *laws.History) {
 	})
 	for _, w := range hanging(final) {
 		w.End, w.Err = final.End, "it has not returned"
-		final.Records = append(final.Records, w)
+		final.Add(w)
 	}
 	return final
 }
@@ -174,7 +240,7 @@ func (r *rig) fault(f laws.Fault) (end func()) {
 // outage is like fault, for one that keeps all nodes from writing. It also ends the given
 // operations.
 func (r *rig) outage(name string, ends ...string) (end func()) {
-	return r.fault(laws.Fault{Name: name, Blocks: r.setup.needDatabase(), Ends: ends})
+	return r.fault(laws.Fault{Name: name, Blocks: r.setup.needDatabase(), Ends: ends, Borrows: r.setup.maxSessions()})
 }
 
 // leader returns the node that has led last.
@@ -188,7 +254,7 @@ func (r *rig) add(record laws.Record) {
 	if r.setup.poolers > 0 && record.Op == "check" && record.Name == "leader" && strings.Contains(record.Err, "pooler") {
 		record.Err = ""
 	}
-	r.update(func(h *laws.History) { h.Records = append(h.Records, record) })
+	r.update(func(h *laws.History) { h.Add(record) })
 }
 
 func (r *rig) update(fn func(*laws.History)) {

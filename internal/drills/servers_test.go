@@ -1,11 +1,43 @@
 package drills
 
-import "github.com/nines-go/nines/internal/drills/laws"
+import (
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/faultnet"
+)
 
 func stall(r *rig, hold func()) {
 	defer r.outage("stall")()
 	r.db.Pause(0)
 	defer r.db.Resume(0)
+	hold()
+}
+
+// withCommit sends a commit without a deadline as soon as an event has begun.
+func withCommit(run func(*rig, func())) func(*rig, func()) {
+	return func(r *rig, hold func()) {
+		commit := r.bystander().begin("long commit")
+		run(r, func() {
+			r.wait(pollInterval) // lets a new setting reach the session
+			commit()
+			hold()
+		})
+	}
+}
+
+// missingStandby has every commit wait for a synchronous standby that does not exist.
+func missingStandby(r *rig, hold func()) {
+	defer r.outage("missing standby")()
+	if r.db.isPostgres() {
+		r.db.exec("ALTER SYSTEM SET synchronous_standby_names = 'missing'", "SELECT pg_reload_conf()")
+		defer r.db.exec("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
+	} else {
+		exec := r.db.session()
+		exec("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
+			"SET GLOBAL rpl_semi_sync_source_timeout = 3600000", "SET GLOBAL rpl_semi_sync_source_enabled = ON")
+		defer exec("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
+	}
 	hold()
 }
 
@@ -24,6 +56,15 @@ func switchover(r *rig, _ func()) {
 		n.link.Cut()
 		defer n.link.Heal()
 	}
+
+	r.promoteStandby()
+	for _, n := range r.nodes {
+		n.link.Disconnect()
+	}
+}
+
+// promoteStandby replaces the primary, from which all nodes must be cut off.
+func (r *rig) promoteStandby() {
 	standby := r.db.Len() - 1
 	if r.setup.replica {
 		r.db.PromoteWith(standby, 1)
@@ -35,7 +76,34 @@ func switchover(r *rig, _ func()) {
 	r.db.administer(standby)
 	for _, n := range r.nodes {
 		n.link.SetTarget(r.db.Addr(standby))
-		n.link.Disconnect()
+	}
+}
+
+func expectLostHost(r *rig) {
+	r.config.MovingSource = true
+	expectSilence(r)
+}
+
+// loseHost is like switchover, but nothing that was sent to the old host ever gets a response, and
+// its name moves only after hold.
+func loseHost(r *rig, hold func()) {
+	lost, err := faultnet.NewBlackHole()
+	require.NoError(r.t, err)
+	r.t.Cleanup(lost.Close)
+
+	r.fault(silentConnections)
+	defer r.outage("lost host")()
+	for _, n := range r.nodes {
+		n.link.Cut()
+		n.begin("move source", r.source(lost.Addr()))
+		n.link.Silence()
+	}
+	hold()
+
+	r.promoteStandby()
+	for _, n := range r.nodes {
+		n.link.Heal()
+		n.begin("move source", r.source(n.link.Addr()))
 	}
 }
 
@@ -61,7 +129,7 @@ func fullDisk(r *rig, hold func()) {
 func serviceDown(r *rig, hold func()) {
 	defer r.fault(laws.Fault{Name: "service down"})()
 	for _, n := range r.nodes[:len(webNames)] {
-		defer n.begin("lose service", 0)()
+		defer n.begin("lose service")()
 	}
 	hold()
 }
@@ -74,8 +142,15 @@ func stallReplica(r *rig, hold func()) {
 	r.settle()
 }
 
+func lagReplica(r *rig, hold func()) {
+	defer r.fault(laws.Fault{Name: "replica lag"})()
+	r.db.PauseReplay(1)
+	defer r.db.ResumeReplay(1)
+	hold()
+}
+
 func restartRedis(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "Redis restart", Blocks: needBroker})()
+	defer r.fault(laws.Fault{Name: "Redis restart", Blocks: needBroker, Loses: nodeNames})()
 	r.redis.Kill()
 	hold()
 	r.redis.Start(r.t)

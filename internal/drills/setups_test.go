@@ -3,37 +3,56 @@ package drills
 import (
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/drills/laws"
 )
 
-// poolSize is what docs/ha.md prescribes for ten queries at once.
-const poolSize = 16
+// These are what docs/ha.md prescribes for ten queries at once.
+const (
+	appConns        = 10
+	backgroundConns = 8 // of a second pool
+	libraryConns    = 6 // what a single pool adds for the library
+	pollConns       = 2 // what the library borrows for polls, sweeps and checks
+	lockedConns     = 8 // the most that it holds while one table is locked
+	connectTimeout  = 5 * time.Second
+)
 
 // A setup is one way to connect the program to its servers.
 type setup struct {
 	name   string
 	server string // postgres, mysql, mariadb or sqlite
 	driver string
-	pool   string // empty for a plain one, or else router or pgxpool
-	// events names those that concern the setup. A plain setup names none, and gets all that need
-	// no further server.
+	pool   string // empty for a plain one, or else router, pgxpool or traced
+	// events names those in which the setup takes a path of its own. A setup that the manual teaches
+	// for production names none, and gets all that need no further server.
 	events string
 
-	listener, replica, tcp, redis bool
-	poolers                       int
-	extraConns                    int // the documented connections of one node beside its pool
+	twoPools, listener, replica, tcp, redis bool
+	poolers                                 int
 }
 
 var setups = []setup{
-	{name: "pgx", server: "postgres", driver: "pgx"},
-	{name: "pq", server: "postgres", driver: "postgres"},
-	{name: "mysql", server: "mysql", driver: "mysql"},
+	{name: "pgx", server: "postgres", driver: "pgx", twoPools: true},
+	{name: "pq", server: "postgres", driver: "postgres", twoPools: true},
+	{name: "mysql", server: "mysql", driver: "mysql", twoPools: true},
+	{name: "router-pgx", server: "postgres", driver: "pgx", pool: "router", twoPools: true},
+	{name: "router-pq", server: "postgres", driver: "postgres", pool: "router", twoPools: true, listener: true},
 	{
-		name: "pq-listener", server: "postgres", driver: "postgres", listener: true, extraConns: 1,
-		events: "idle-timeout killed-sessions silence stall-20s switchover deploy",
+		// The other events need a server or a network. A frozen process may keep the file's write lock.
+		name: "router-sqlite", server: "sqlite", driver: "sqlite", pool: "router",
+		events: "export read-lock vacuum bulk unknown-zone short-lifetime service-down kill kill-in-fence kill-in-mutex deploy rollback",
 	},
 	{
-		name: "router", server: "postgres", driver: "pgx", pool: "router", replica: true, extraConns: 2,
-		events: "read-only idle-timeout silence full-server stall-20s switchover replica-stall full-pool+stall-4s",
+		name: "one-pool-pgx", server: "postgres", driver: "pgx",
+		events: "alter rotation lost-host full-pool restart full-pool+stall-4s",
+	},
+	{name: "one-pool-pq", server: "postgres", driver: "postgres", events: "alter silence full-pool+stall-4s"},
+	{name: "one-pool-mysql", server: "mysql", driver: "mysql", events: "dump alter full-pool+stall-4s"},
+	{name: "traced", server: "postgres", driver: "postgres", pool: "traced", events: "killed-sessions silence stall-20s"},
+	{
+		name: "router-replica", server: "postgres", driver: "pgx", pool: "router", replica: true,
+		events: "read-only stall-20s switchover replica-stall replica-lag full-pool+stall-4s",
 	},
 	{
 		name: "pgxpool", server: "postgres", driver: "pgx", pool: "pgxpool",
@@ -41,40 +60,75 @@ var setups = []setup{
 	},
 	{
 		name: "pgbouncer", server: "postgres", driver: "postgres", poolers: 1,
-		events: "read-lock killed-sessions full-pooler restart cut-in-fence",
+		events: "read-lock alter killed-sessions full-pooler paused-pooler restart cut-in-fence",
 	},
 	{
-		name: "two-pgbouncers", server: "postgres", driver: "pgx", pool: "router", poolers: 2, extraConns: 2,
-		events: "silence full-pooler stall-4s",
+		name: "two-pgbouncers", server: "postgres", driver: "pgx", pool: "router", poolers: 2,
+		events: "silence full-pooler paused-pooler stall-4s",
 	},
-	{
-		name: "mariadb", server: "mariadb", driver: "mysql",
-		events: "dump restore read-lock alter idle-timeout switchover cut-in-fence",
-	},
-	{name: "sqlite", server: "sqlite", driver: "sqlite", events: "read-lock vacuum export kill kill-in-mutex deploy"},
-	{name: "tcp", server: "postgres", driver: "pgx", tcp: true, events: "stall-20s restart kill freeze cut deploy"},
+	{name: "mariadb", server: "mariadb", driver: "mysql", events: "dump restore alter idle-timeout switchover cut-in-fence"},
+	{name: "sqlite", server: "sqlite", driver: "sqlite", events: "read-lock export kill"},
+	{name: "tcp", server: "postgres", driver: "pgx", tcp: true, events: "stall-20s kill freeze cut deploy"},
 	{name: "redis", server: "postgres", driver: "postgres", redis: true, events: "stall-20s redis-restart kill"},
 }
 
-func (s setup) isPlain() bool { return s.events == "" }
-
 func (s setup) gets(e event) bool {
-	return s.isPlain() && !e.special || slices.Contains(strings.Fields(s.events), e.name)
+	if s.events == "" {
+		return !e.special
+	}
+	return slices.Contains(strings.Fields(s.events), e.name)
 }
+
+// maxSessions returns the connections that the manual allows one node, in its pools and beside them.
+func (s setup) maxSessions() int {
+	beside := 0
+	if s.pool == "router" {
+		beside = 2
+	}
+
+	sessions := appConns + libraryConns + beside
+	if s.twoPools {
+		sessions = appConns + backgroundConns + 2*beside
+	}
+	if s.listener {
+		sessions++
+	}
+	return sessions
+}
+
+// shares returns what the manual allows the library on one node.
+func (s setup) shares() map[string]laws.Share {
+	if s.server == "sqlite" {
+		return nil // The parts reserve nothing there.
+	}
+
+	reserved := 4 // for heartbeats, their spare, the elector's lock and held mutexes
+	if s.driver == "pgx" {
+		reserved++ // for notifications
+	}
+	return map[string]laws.Share{
+		"all pools":              {Usual: reserved + pollConns, Reserved: reserved},
+		"the application's pool": {Usual: 1}, // for its check, beside a background pool
+	}
+}
+
+// slowConns returns how far the library may exceed its usual share while one part's statements wait.
+func (s setup) slowConns() int { return lockedConns - s.shares()["all pools"].Usual }
 
 // These are the operations that a fault can block, by what they need.
 var (
 	needJobTable = []string{"enqueue", "jobs", "schedule"}
-	needPool     = slices.Concat(needJobTable,
-		[]string{"queries", "commit", "outbox", "fenced", "mutex", "trylock", "values", "limits", "files"})
+	needPool     = slices.Concat(needJobTable, []string{
+		"queries", "reads", "commit", "outbox", "fenced", "mutex", "trylock", "duty", "values", "limits", "files", "old file",
+	})
 	needBroker = []string{"publish", "messages", "outbox"}
 )
 
-// needDatabase returns the operations that cannot work without writes to the database.
+// needDatabase returns the operations that cannot work without the database.
 func (s setup) needDatabase() []string {
 	ops := slices.Concat(needPool, []string{"leader", "proxy"})
 	if !s.tcp {
-		ops = append(ops, "cache", "forward")
+		ops = append(ops, "cache", "hit", "forward")
 	}
 	if !s.tcp && !s.redis {
 		ops = append(ops, needBroker...)

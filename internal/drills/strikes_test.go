@@ -3,7 +3,6 @@ package drills
 import (
 	"slices"
 	"syscall"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -30,7 +29,7 @@ func freeze(n *node, hold func()) {
 
 // cut holds the node's traffic with the database. Its sessions keep their locks.
 func cut(n *node, hold func()) {
-	defer n.rig.fault(laws.Fault{Name: "cut", Node: n.name, Blocks: append(n.rig.setup.needDatabase(), "ready")})()
+	defer n.rig.fault(laws.Fault{Name: "cut", Node: n.name, Blocks: append(n.rig.setup.needDatabase(), "ready"), Borrows: n.rig.setup.maxSessions()})()
 	n.link.Cut()
 	defer n.link.Heal()
 	hold()
@@ -48,40 +47,45 @@ func onLeader(s strike) func(*rig, func()) {
 	return func(r *rig, hold func()) { s.untilTakeover(r.leader(), hold) }
 }
 
-// inFence strikes the leader inside a fenced transaction, which runs a statement of the given
-// length.
-func inFence(s strike, statement time.Duration) func(*rig, func()) {
+// during strikes the leader during a piece of long work, which takes the given arguments.
+func during(work string, s strike, args ...string) func(*rig, func()) {
 	return func(r *rig, hold func()) {
 		var n *node
 		var finish func()
 		var err error
 		r.await(rigTimeout, func(*laws.History) bool { // The leader may be handing over to an older node.
 			n = r.leader()
-			finish, err = n.tryToBegin("hold fence", statement)
+			finish, err = n.tryToBegin(work, args...)
 			return err == nil
 		})
 		require.NoError(r.t, err)
 		defer finish()
-		r.wait(pollInterval) // lets the statement reach the server
+
+		r.wait(pollInterval) // lets a statement reach the server
 		s.untilTakeover(n, hold)
 	}
 }
 
-func inMutex(s strike) func(*rig, func()) {
+// duringStatement is like during, but the work is in a statement that waits until the node has
+// returned. No idle timeout ends its transaction, so it commits unless the takeover has ended it.
+func duringStatement(work string, s strike) func(*rig, func()) {
 	return func(r *rig, hold func()) {
-		n := r.leader()
-		defer n.begin("hold mutex", 0)()
-		s.untilTakeover(n, hold)
+		if r.db.isSQLite() {
+			during(work, s)(r, hold)
+			return
+		}
+
+		exec := r.db.session()
+		exec(r.db.either("SELECT pg_advisory_lock(1)", "DO GET_LOCK('gate', 60)"))
+		defer exec(r.db.either("SELECT pg_advisory_unlock(1)", "DO RELEASE_LOCK('gate')"))
+
+		wait := r.db.either("SELECT pg_advisory_xact_lock(1)", "DO GET_LOCK('gate', 60), RELEASE_LOCK('gate')")
+		during(work, s, wait)(r, hold)
 	}
 }
 
 func startOn(version string) func(*rig) {
-	return func(r *rig) {
-		r.version = version
-		// No build may delay the restart of a node.
-		r.builder.program(r.t, previous, r.setup)
-		r.builder.program(r.t, current, r.setup)
-	}
+	return func(r *rig) { r.version = version }
 }
 
 func rollTo(version string) func(*rig, func()) {
@@ -94,7 +98,7 @@ func rollTo(version string) func(*rig, func()) {
 // replaceNodes restarts one node at a time.
 func (r *rig) replaceNodes() {
 	for _, n := range slices.Backward(r.nodes) {
-		end := r.fault(laws.Fault{Name: "restart", Node: n.name, Stops: true, Ends: everything})
+		end := r.fault(laws.Fault{Name: "restart", Node: n.name, Stops: true, Ends: everything, Routine: true})
 		n.shutDown()
 		n.start()
 		end()

@@ -56,7 +56,7 @@ func PgBouncerAs(t testing.TB, c *PostgresCluster, user string, ports ...int) *B
 			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=%s\n", c.Len()+i, port, user)
 		}
 		fmt.Fprintf(&conf, "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n"+
-			"default_pool_size = 20\nmax_client_conn = 1000\nserver_login_retry = 1\nignore_startup_parameters = extra_float_digits\n", port)
+			"default_pool_size = 20\nmax_client_conn = 1000\nserver_login_retry = 1\nadmin_users = app\nignore_startup_parameters = extra_float_digits\n", port)
 		file := filepath.Join(b.dir, "pgbouncer.ini")
 		if err := os.WriteFile(file, []byte(conf.String()), 0o600); err != nil {
 			t.Fatalf("lab: %v", err)

@@ -15,8 +15,57 @@ func (h *History) judgeBack(violate report) {
 			}
 		}
 	}
-	for _, r := range h.Select("exit", "") {
-		violate(r.End, "%s exited: %s", r.Node, r.Err)
+
+	for _, r := range slices.Concat(h.Select("exit", ""), h.Stop) {
+		if r.Op == "exit" {
+			violate(r.End, "%s exited: %s", r.Node, r.Err)
+		}
+	}
+
+	h.judgeTenures("leader", violate)
+	h.judgeTenures("duty", violate)
+	h.judgeRescues(violate)
+}
+
+// tenuresPerFault allows for a takeover, and for the return to the preferred node.
+const tenuresPerFault = 2
+
+// judgeTenures requires that the work of a leader, or of a mutex's holder, begins anew only because
+// of a fault.
+func (h *History) judgeTenures(op string, violate report) {
+	used := make([]int, len(h.Faults))
+	explain := func(at time.Duration) bool {
+		for i, f := range h.Faults {
+			if f.disturbs(op) && f.affects(at) && used[i] < tenuresPerFault {
+				used[i]++
+				return true
+			}
+		}
+		return false
+	}
+
+	for _, r := range h.Select("tenure", "") {
+		if r.Name == op && r.End > h.Start && !explain(r.End) {
+			violate(r.End, "%s began anew on %s, more often than the event explains", op, r.Node)
+		}
+	}
+}
+
+// judgeRescues requires that the jobs of a process that has ended run again within Bound.
+func (h *History) judgeRescues(violate report) {
+	for _, f := range h.Faults {
+		ended := f.Stops && f.Node != "" && len(f.Ends) > 0
+		if !ended {
+			continue
+		}
+
+		interrupted := map[string]bool{}
+		for _, r := range h.Select("attempt", "") {
+			if r.End > f.Start+Bound && interrupted[r.Name] {
+				violate(r.End, "job %s of %s was rescued only after %s", r.Name, f.Node, seconds(r.End-f.Start))
+			}
+			interrupted[r.Name] = r.Node == f.Node && r.End <= f.Start
+		}
 	}
 }
 
@@ -33,7 +82,7 @@ func (h *History) lastError(t track, s span) string {
 			return r.Err
 		}
 	}
-	return "no call returned"
+	return "no call returned, or all were refused"
 }
 
 // Stalled lists the operations that no fault blocks now, and that have no success which began after

@@ -27,14 +27,14 @@ func (h *History) gapSince(node string, message Record) bool {
 }
 
 // judgeDeliveries requires that each subscriber gets a topic's messages once and in order, or is
-// told of a gap. A gap needs a worse fault than the stop of one node.
+// told of a gap. A gap needs a fault that may lose messages of its topic.
 func (h *History) judgeDeliveries(violate report) {
 	for _, route := range routes {
 		acknowledged := map[string]time.Duration{}
 		for _, r := range h.successes(route.send, "") {
 			acknowledged[r.Name] = r.End
 		}
-		for _, node := range h.Web {
+		for _, node := range h.Subscribers {
 			seen, lastSent := map[string]bool{}, map[string]time.Duration{}
 			for _, r := range h.Select(route.receive, node) {
 				ack, known := acknowledged[r.Name]
@@ -47,19 +47,16 @@ func (h *History) judgeDeliveries(violate report) {
 		}
 	}
 	for _, gap := range h.Select("gap", "") {
-		divided := h.anyFault(func(f Fault) bool {
-			return f.Start <= gap.End && (slices.Contains(f.Blocks, "messages") || f.Stops && f.Node == "")
-		})
-		if gap.End >= h.Start && !divided {
-			violate(gap.End, "%s reported a gap in topic %s, although at most one node had failed: %s",
-				gap.Node, gap.Name, gap.Err)
+		allowed := h.anyFault(func(f Fault) bool { return slices.Contains(f.Loses, gap.Name) && f.affects(gap.End) })
+		if gap.End >= h.Start && !allowed {
+			violate(gap.End, "%s reported a gap in topic %s, which the event does not explain: %s", gap.Node, gap.Name, gap.Err)
 		}
 	}
 }
 
 func (h *History) undelivered(until time.Duration) (missing []Record) {
 	for _, route := range routes {
-		for _, node := range h.Web {
+		for _, node := range h.Subscribers {
 			received := map[string]bool{}
 			for _, r := range h.Select(route.receive, node) {
 				received[r.Name] = true

@@ -7,39 +7,40 @@ import (
 )
 
 var (
-	// Statements are the application's own work. They wait for as long as it takes, so only a fault
-	// that ends them is a reason to fail.
-	Statements = []string{"queries", "order", "commit", "transaction", "statement", "download", "export"}
+	// Statements are the application's own work. A fault that blocks them is no reason to fail before
+	// the program's own timeout.
+	Statements = []string{
+		"queries", "reads", "order", "commit", "transaction", "statement", "long commit", "download", "export", "bulk", "audit",
+	}
 	// Calls run statements for the application. They may also give up while a fault blocks them.
-	Calls = []string{"values", "limits", "files", "enqueue", "trylock"}
+	Calls = []string{"values", "limits", "files", "old file", "enqueue", "trylock"}
+	// JointCalls are like Calls, but depend on other nodes too, so a fault of any node may fail them.
+	JointCalls = []string{"publish", "cache", "proxy", "forward", "mutex", "fenced", "jobs", "schedule"}
 )
 
-// sessionSamples is how many samples in a row must be too high. A server lists a session for a
-// moment after its client has replaced it.
-const sessionSamples = 3
-
 func (h *History) judgeGuest(violate report) {
-	var peak Record
-	excess := 0
-	for _, r := range h.successes("sessions", "") {
-		excess++
-		if r.Value <= int64(h.MaxSessions) {
-			excess = 0
-		}
-		if excess >= sessionSamples && r.Value > peak.Value {
-			peak = r
-		}
-	}
-	if peak.Value > 0 {
-		violate(peak.End, "the server had %d sessions, and the pools allow %d", peak.Value, h.MaxSessions)
-	}
-	for _, op := range slices.Concat(Statements, Calls) {
+	h.judgeSessions(violate)
+	h.judgeShares(violate)
+
+	for _, op := range slices.Concat(Statements, Calls, JointCalls) {
 		for _, r := range h.Select(op, "") {
-			if failed(r) && r.End >= h.Start && h.Spares(op, r.Node, r.Start, r.End) && !h.namesFault(r.Err) {
+			if failed(r) && r.Start >= h.Start && !h.mayFail(r) {
 				violate(r.End, "%s on %s failed, although the event spared it: %s", op, r.Node, r.Err)
 			}
 		}
 	}
+}
+
+func (h *History) mayFail(r Record) bool {
+	if !h.Spares(r.Op, r.Node, r.Start, r.End) || h.namesFault(r.Err) {
+		return true
+	}
+
+	return h.anyFault(func(f Fault) bool {
+		timedOut := r.Late && f.concerns(r.Node)
+		exposed := timedOut || slices.Contains(JointCalls, r.Op)
+		return exposed && f.disturbs(r.Op) && f.overlaps(r.Start-Bound, r.End)
+	})
 }
 
 func (h *History) namesFault(message string) bool {

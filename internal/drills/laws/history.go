@@ -1,4 +1,4 @@
-// Package laws judges the history of a drill by four laws. It knows no setup and no event: an event
+// Package laws judges the history of a drill by five laws. It knows no setup and no event: an event
 // only states, as a [Fault], what it has itself taken away.
 //
 // It imports only the standard library, so that a fault in nines cannot hide itself. All times are
@@ -24,20 +24,27 @@ const (
 	Back   = "back"
 	Guest  = "guest"
 	Honest = "honest"
+	Quiet  = "quiet"
 )
 
 // A History is everything that one drill has recorded.
 type History struct {
-	Epoch       time.Time
-	Start, End  time.Duration // of the judged time, before which the cluster has formed
-	Settled     time.Duration // when the wait for the recovery ended; later work may be in flight at End
-	Nodes, Web  []string      // all nodes, and those that are not workers
-	Lacks       []string      // the operations that this release of the program does not have
-	MaxSessions int           // what the pools allow together
+	Epoch          time.Time
+	Start, End     time.Duration    // of the judged time, before which the cluster has formed
+	Settled        time.Duration    // when the wait for the recovery ended; later work may be in flight at End
+	Nodes, Web     []string         // all nodes, and those that are not workers
+	Lacks          []string         // the operations that this release of the program does not have
+	MaxSessions    int              // what the pools allow together
+	KeepsAbandoned bool             // the server keeps the session of a waiting statement whose client has gone
+	Shares         map[string]Share // by the Name of their samples
+	Subscribers    []string         // the Node of each subscriber's records
 
 	Faults  []Fault
 	Records []Record // in the order of their arrival
 	Ledger  []Row    // the application's table, in the order of its IDs
+	Stop    []Record // the log lines and failed exits after End, when all nodes shut down
+
+	byOp map[string][]*Record // the index of Select, after whose first call only Add may change Records
 }
 
 // A Record is one finished call of the program, or one observation.
@@ -48,6 +55,8 @@ type Record struct {
 	Value      int64  `json:",omitempty"`
 	Err        string `json:",omitempty"`
 	Wrong      string `json:",omitempty"` // how a result differs from what the caller has stored
+	Late       bool   `json:",omitempty"` // the program's own timeout has passed
+	Refused    bool   `json:",omitempty"` // the result is correct but no progress, like a swap that has lost
 }
 
 // A Row is a committed effect.
@@ -65,11 +74,22 @@ type Fault struct {
 	Ends       []string // the operations whose statements it ends or refuses
 	Errors     []string // texts by which a driver says that this fault has ended a statement in flight
 	Stops      bool     // the process does not run
+	Loses      []string // the topics in which the manual allows a gap that is not filled
+	Borrows    int      // how many connections the manual allows the library beyond its usual share
+	Routine    bool     // it is no reason to log a warning
 }
 
 func (f Fault) concerns(node string) bool { return f.Node == "" || f.Node == node }
 
 func (f Fault) overlaps(from, to time.Duration) bool { return f.Start <= to && from <= f.End }
+
+// affects reports whether the fault, or the recovery from it, includes a time.
+func (f Fault) affects(at time.Duration) bool { return f.overlaps(at-Bound, at) }
+
+// disturbs reports whether the fault takes anything away from an operation, on any node.
+func (f Fault) disturbs(op string) bool {
+	return f.Stops || slices.Contains(f.Blocks, op) || slices.Contains(f.Ends, op)
+}
 
 // A Violation is one breach of a law.
 type Violation struct {
@@ -94,14 +114,28 @@ func (h *History) Judge() (all []Violation) {
 	h.judgeBack(under(Back))
 	h.judgeGuest(under(Guest))
 	h.judgeHonest(under(Honest))
+	h.judgeQuiet(under(Quiet))
 	return all
+}
+
+// Add appends a record.
+func (h *History) Add(r Record) {
+	h.Records = append(h.Records, r)
+	h.byOp = nil
 }
 
 // Select returns the records of an operation on a node, or on all nodes if node is empty.
 func (h *History) Select(op, node string) (records []Record) {
-	for _, r := range h.Records {
-		if r.Op == op && (node == "" || r.Node == node) {
-			records = append(records, r)
+	if h.byOp == nil {
+		h.byOp = map[string][]*Record{}
+		for i, r := range h.Records {
+			h.byOp[r.Op] = append(h.byOp[r.Op], &h.Records[i])
+		}
+	}
+
+	for _, r := range h.byOp[op] {
+		if node == "" || r.Node == node {
+			records = append(records, *r)
 		}
 	}
 	return records

@@ -15,7 +15,11 @@ const s = time.Second
 func healthy() *History {
 	h := &History{
 		Settled: 50 * s, End: 60 * s, Nodes: []string{"a", "b"}, Web: []string{"a", "b"}, MaxSessions: 10,
+		Subscribers: []string{"a", "b"}, Shares: map[string]Share{"pool": {Usual: 6, Reserved: 4}},
 		Faults: []Fault{{Name: "event", Start: 10 * s, End: 30 * s}},
+	}
+	for at := 0 * s; at < h.End; at += s {
+		h.Ledger = append(h.Ledger, Row{Kind: "schedule", Name: h.Epoch.Add(at).Format(time.RFC3339)})
 	}
 	for at := s; at < h.End; at += s {
 		h.add(at, Record{Op: "sessions", Value: 10})
@@ -31,7 +35,7 @@ func healthy() *History {
 				}
 				h.Ledger = append(h.Ledger, Row{o.op, name, int64(len(h.Ledger))})
 			}
-			h.add(at, Record{Node: node, Op: "check", Name: "values"})
+			h.add(at, Record{Node: node, Op: "check", Name: "values"}, Record{Node: node, Op: "share", Name: "pool", Value: 4})
 		}
 	}
 	return h
@@ -67,6 +71,14 @@ func TestLaws(t *testing.T) {
 	stopsOneNode := func(h *History) { h.Faults[0].Node, h.Faults[0].Stops = "a", true }
 	exceed := func(r *Record) { r.Value++ }
 	allowed := Record{Op: "limits", Name: "allowed"}
+	refuse := func(r *Record) { r.Refused = true }
+	timeOut := func(r *Record) { r.Err, r.Late = "failed", true }
+	holdSeven := func(r *Record) { r.Value = 7 }
+	loses := func(h *History) { h.Faults[0].Loses = []string{"a"} }
+	addLater := func(r Record) func(*History) { return func(h *History) { h.add(46*s, r) } }
+	gap := Record{Node: "b", Op: "gap", Name: "a"}
+	tenure := Record{Op: "tenure", Name: "leader"}
+	warning := Record{Node: "a", Op: "log", Err: "WARN"}
 	type steps = []func(*History)
 
 	for name, c := range map[string]struct {
@@ -88,7 +100,13 @@ func TestLaws(t *testing.T) {
 		"lost message":      {"safe.*not reached", steps{change("messages", 20*s, 20*s, drop)}},
 		"reordered message": {"safe.*order", steps{func(h *History) { slices.Reverse(h.Records) }}},
 		"gap after a kill":  {"safe.*gap", steps{stopsOneNode, add(Record{Node: "b", Op: "gap"})}},
-		"gap in an outage":  {"", steps{blocks("messages"), add(Record{Node: "b", Op: "gap"})}},
+		"gap in an outage":  {"safe.*gap", steps{blocks("messages"), add(gap)}},
+		"gap after a loss":  {"", steps{loses, add(gap)}},
+		"gap much later":    {"safe.*gap", steps{loses, addLater(gap)}},
+		"gap in the outbox": {"safe.*gap", steps{loses, add(Record{Op: "gap", Name: "outbox"})}},
+		"two holders":       {"safe.*later holder", steps{add(Record{Op: "duty", Value: 1})}},
+		"replaced attempt":  {"safe.*attempt 3", steps{add(Record{Op: "attempt", Name: "a-1", Value: 3})}},
+		"skipped slot":      {"safe.*slot", steps{func(h *History) { h.Ledger = slices.Delete(h.Ledger, 20, 21) }}},
 
 		"message lost in the recovery": {"safe.*not reached", steps{change("messages", 40*s, 40*s, drop)}},
 		"job lost in the recovery": {"safe.*not run", steps{
@@ -100,6 +118,31 @@ func TestLaws(t *testing.T) {
 		"back late":    {"back.*16.0 s", steps{blocks("leader"), change("leader", 10*s, 45*s, drop)}},
 		"no takeover":  {"back.*leader", steps{stopsOneNode, change("leader", 10*s, 30*s, drop)}},
 		"exit":         {"back.*exited", steps{add(Record{Op: "exit"})}},
+
+		"only refusals":   {"back.*hit", steps{change("hit", 10*s, 30*s, refuse)}},
+		"takeover":        {"", steps{stopsOneNode, add(tenure, tenure)}},
+		"restless leader": {"back.*anew", steps{blocks("leader"), add(tenure, tenure, tenure)}},
+		"needless change": {"back.*anew", steps{add(tenure)}},
+		"late rescue": {"back.*rescued only", steps{
+			stopsOneNode, ends("jobs"), func(h *History) { h.add(9*s, Record{Node: "a", Op: "attempt"}) }, addLater(Record{Op: "attempt"}),
+		}},
+
+		"exceeded share":         {"guest.*held 7", steps{change("share", 20*s, 22*s, holdSeven)}},
+		"borrowed share":         {"", steps{func(h *History) { h.Faults[0].Borrows = 1 }, change("share", 20*s, 22*s, holdSeven)}},
+		"kept connection":        {"guest.*kept 5", steps{change("share", 20*s, 60*s, exceed)}},
+		"delayed read times out": {"", steps{blocks("reads"), change("reads", 20*s, 20*s, timeOut)}},
+		"spared read times out":  {"guest.*reads", steps{blocks("jobs"), change("reads", 20*s, 20*s, timeOut)}},
+		"spared publish fails":   {"guest.*publish", steps{change("publish", 20*s, 20*s, fail)}},
+		"publish loses its peer": {"", steps{stopsOneNode, change("publish", 20*s, 20*s, fail)}},
+		"abandoned session": {"", steps{
+			func(h *History) { h.KeepsAbandoned = true }, blocks("reads"), change("reads", 20*s, 20*s, timeOut), change("sessions", 20*s, 30*s, exceed),
+		}},
+
+		"warning of a fault":  {"", steps{add(warning)}},
+		"late warning":        {"quiet.*without a fault", steps{addLater(warning)}},
+		"warning of a deploy": {"quiet.*without a fault", steps{func(h *History) { h.Faults[0].Routine = true }, add(warning)}},
+		"warning of a stop":   {"quiet.*clean stop", steps{func(h *History) { h.Stop = []Record{warning} }}},
+		"flood":               {"quiet.*51 lines", steps{add(slices.Repeat([]Record{warning}, 60)...)}},
 
 		"replaced session":    {"", steps{change("sessions", 20*s, 21*s, exceed)}},
 		"leaked session":      {"guest.*11 sessions", steps{change("sessions", 20*s, 22*s, exceed)}},

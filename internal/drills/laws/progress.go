@@ -26,6 +26,7 @@ type operation struct {
 
 var operations = []operation{
 	{op: "queries", part: "queries"}, // These are the application's own.
+	{op: "reads", part: "queries"},
 	{op: "publish", part: "messages", scope: eachNode, checks: []string{"sockets"}},
 	{op: "messages", part: "messages", checks: []string{"sockets"}, demand: "publish"},
 	{op: "commit", part: "outbox"}, // This is a transaction of the application.
@@ -38,11 +39,13 @@ var operations = []operation{
 	{op: "proxy", part: "proxy", checks: []string{"leader"}},
 	{op: "forward", part: "forwarder", checks: []string{"forwarder", "cluster"}},
 	{op: "trylock", part: "mutex", checks: []string{"mutex"}},
-	{op: "mutex", part: "mutex"}, // This waits for the transactions of other holders.
+	{op: "mutex", part: "mutex"},                // This waits for the transactions of other holders.
+	{op: "duty", part: "mutex", scope: anyNode}, // This is a mutex that its holder keeps.
 	{op: "values", part: "values", checks: []string{"values"}},
 	{op: "limits", part: "rate limits", checks: []string{"rate limits"}},
 	{op: "cache", part: "cache", checks: []string{"cluster"}}, // An invalidation waits only for the links.
 	{op: "files", part: "files", checks: []string{"storage", "files"}},
+	{op: "hit", scope: eachNode}, // A cache that is bypassed passes its check.
 	{op: "ready"},
 	{op: "health", scope: eachNode},
 }
@@ -81,10 +84,12 @@ func (h *History) tracks() (all []track) {
 	return all
 }
 
-// progress returns the successes of a track. A message counts only if it has crossed nodes.
+// progress returns the successes of a track. A refusal does not count, and a message counts only if
+// it has crossed nodes.
 func (h *History) progress(t track) []Record {
 	records := slices.DeleteFunc(h.successes(t.op, t.node), func(r Record) bool {
-		return t.op == "messages" && sender(r) == r.Node
+		local := t.op == "messages" && sender(r) == r.Node
+		return local || r.Refused
 	})
 	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.End, b.End) })
 	return records

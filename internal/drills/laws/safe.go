@@ -1,6 +1,9 @@
 package laws
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 // judgeSafe checks the guarantees of the package comments. No fault excuses a violation.
 func (h *History) judgeSafe(violate report) {
@@ -12,6 +15,7 @@ func (h *History) judgeSafe(violate report) {
 	h.judgeLedger(violate)
 	h.judgeReads(violate)
 	h.judgeOnce(violate)
+	h.judgeAttempts(violate)
 	h.judgeDeliveries(violate)
 	if h.Stuck() {
 		return // That breaks the second law, and the work that still waits is not known to be lost.
@@ -36,7 +40,7 @@ func (h *History) judgeLedger(violate report) {
 		}
 		rows[key], terms[row.Kind] = true, max(terms[row.Kind], row.Term)
 	}
-	for _, op := range []string{"queries", "commit", "jobs", "schedule", "fenced", "mutex"} {
+	for _, op := range []string{"queries", "commit", "long commit", "jobs", "schedule", "fenced", "mutex"} {
 		for _, r := range h.successes(op, "") {
 			if !rows[Row{Kind: op, Name: r.Name}] {
 				violate(r.End, "%s %s was acknowledged, but its row is missing", op, r.Name)
@@ -58,6 +62,8 @@ func (h *History) judgeReads(violate report) {
 		floor             func(write Record) int64
 	}{
 		{"leader", "leader", "led after a later leader had begun", func(w Record) int64 { return w.Value }},
+		{"holder", "holder", "held a mutex after a later holder had begun", func(w Record) int64 { return w.Value }},
+		{"duty", "duty", "held a mutex after a later holder had begun", func(w Record) int64 { return w.Value }},
 		{"lookup", "cache", "returned an invalidated entry", func(w Record) int64 { return int64(w.Start) }},
 		{"values", "values", "read an outdated value", func(w Record) int64 {
 			if w.Name == "swapped" {
@@ -92,13 +98,27 @@ func (h *History) judgeOnce(violate report) {
 	}
 }
 
-// Unfinished returns the jobs and messages that were acknowledged by the end of the recovery, and
+// judgeAttempts requires that only the last attempt at a job completes it.
+func (h *History) judgeAttempts(violate report) {
+	last := map[string]int64{}
+	for _, r := range h.Select("attempt", "") {
+		last[r.Name] = max(last[r.Name], r.Value)
+	}
+
+	for _, r := range h.successes("jobs", "") {
+		if r.Value < last[r.Name] {
+			violate(r.End, "attempt %d completed job %s, which also had attempt %d", r.Value, r.Name, last[r.Name])
+		}
+	}
+}
+
+// Unfinished returns the jobs, slots and messages that were due by the end of the recovery, and
 // have not arrived. The Err of each record says what is missing.
 func (h *History) Unfinished() (missing []Record) {
 	until := max(h.lastEnd(), h.Settled)
 	done := map[string]bool{}
 	for _, row := range h.Ledger {
-		if row.Kind == "jobs" {
+		if row.Kind == "jobs" || row.Kind == "schedule" {
 			done[row.Name] = true
 		}
 	}
@@ -108,5 +128,13 @@ func (h *History) Unfinished() (missing []Record) {
 			missing = append(missing, r)
 		}
 	}
+
+	// The schedule has a slot in every second, and catches up on all of them.
+	for at := h.Start; at <= until; at += time.Second {
+		if slot := h.Epoch.Add(at).UTC().Format(time.RFC3339); !done[slot] {
+			missing = append(missing, Record{End: at, Err: fmt.Sprintf("slot %s has not run", slot)})
+		}
+	}
+
 	return append(missing, h.undelivered(until)...)
 }

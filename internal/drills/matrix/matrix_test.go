@@ -5,34 +5,60 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/drills/matrix"
 )
 
-var (
-	passed = matrix.Result{Stalls: map[string]float64{"jobs": 1.5}}
-	failed = matrix.Result{Broken: []string{"back", "honest"}, Stalls: map[string]float64{"jobs": 31}}
-)
+func TestRepeatKeepsAFailureUntilAnotherCommitRuns(t *testing.T) {
+	stored := filepath.Join(t.TempDir(), "stored.json")
+	journal := filepath.Join(t.TempDir(), "runs.jsonl")
+	require.NoError(t, new(matrix.Results).Save(stored))
 
-func TestRepeatedCellReplacesOnlyItsOwnResult(t *testing.T) {
-	dir := t.TempDir()
-	stored, repeated := filepath.Join(dir, "stored.json"), filepath.Join(dir, "a/kill/result.json")
-	require.NoError(t, matrix.Results{"a/kill": failed, "b/kill": failed, "removed/kill": passed}.Save(stored))
-	require.NoError(t, os.MkdirAll(filepath.Dir(repeated), 0o755))
-	require.NoError(t, os.WriteFile(repeated, []byte(`{"stalls":{"jobs":1.5}}`), 0o644))
-	merged, err := matrix.Merge(stored, dir, []string{"a/kill", "b/kill", "new/kill"})
-	require.NoError(t, err)
-	require.Equal(t, matrix.Results{"a/kill": passed, "b/kill": failed, "new/kill": {}}, merged)
+	now := time.Now()
+	run := func(commit string, stall time.Duration, broken ...string) {
+		now = now.Add(time.Second)
+		require.NoError(t, matrix.Append(journal, matrix.Run{
+			Cell: "a/kill", Commit: commit, Ended: now, Broken: broken, Stalls: map[string]time.Duration{"jobs": stall},
+		}))
+	}
+	publish := func() matrix.Result {
+		results, err := matrix.Load(stored)
+		require.NoError(t, err)
+		require.NoError(t, results.Merge(journal))
+		require.NoError(t, results.Save(stored))
+		return results.Cells["a/kill"]
+	}
 
-	require.NoError(t, os.WriteFile(repeated, []byte("{"), 0o644))
-	_, err = matrix.Merge(stored, dir, []string{"a/kill"})
-	require.ErrorContains(t, err, repeated)
+	run("first", 31*time.Second, "back")
+	publish()
+	require.NoError(t, os.Remove(journal))
+	run("first", time.Second)
+	want := matrix.Result{Runs: 2, Failures: 1, Broken: []string{"back"}, Stalls: map[string]float64{"jobs": 31}}
+	require.Equal(t, want, publish())
+	require.Equal(t, want, publish(), "no run counts twice")
+
+	run("second", time.Second)
+	require.Equal(t, matrix.Result{Runs: 1, Stalls: map[string]float64{"jobs": 1}}, publish())
+
+	require.NoError(t, matrix.Append(journal, matrix.Run{Cell: "a/kill", Commit: "second", Ended: now.Add(time.Second)}))
+	require.Equal(t, 1, publish().Failures, "a run without a verdict has failed")
+
+	require.NoError(t, os.WriteFile(journal, []byte("{"), 0o644))
+	require.ErrorContains(t, new(matrix.Results).Merge(journal), journal)
 }
 
 func TestPictureShowsVerdictsAndTheLongestStall(t *testing.T) {
-	svg := matrix.Results{"a/kill": passed, "b/kill": failed, "c/kill": {}}.SVG(matrix.Layout{
+	results := matrix.Results{Commit: "0123456789", Cells: map[string]matrix.Result{
+		"a/kill":       {Runs: 1, Stalls: map[string]float64{"jobs": 1.5}},
+		"b/kill":       {Runs: 2, Failures: 1, Broken: []string{"back", "honest"}, Stalls: map[string]float64{"jobs": 31}},
+		"removed/kill": {Runs: 1},
+	}}
+	results.Keep([]string{"a/kill", "b/kill", "c/kill"})
+
+	svg := results.SVG(matrix.Layout{
 		Setups: []string{"a", "b", "c", "unconcerned"}, Parts: []string{"jobs"},
 		Groups: []matrix.Group{{Title: "<Nodes>", Events: []string{"kill"}}},
 	})
@@ -42,5 +68,5 @@ func TestPictureShowsVerdictsAndTheLongestStall(t *testing.T) {
 	}
 	require.NoError(t, xml.Unmarshal(svg, &picture))
 	require.Equal(t, []string{"✓", "BH", "?", "31"}, picture.Boxes[:4])
-	require.Equal(t, "1 of 3 cells pass, and 1 (?) lack a result", picture.Labels[0])
+	require.Equal(t, "On commit 01234567, 1 of 3 cells passed every run, and 1 failed; 1 did not run", picture.Labels[0])
 }

@@ -2,6 +2,7 @@ package matrix
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"html"
 	"strings"
@@ -22,10 +23,10 @@ type Group struct {
 // These sizes are in pixels. The picture fits the width of a rendered Markdown page.
 const (
 	margin       = 16
-	labelWidth   = 180
+	labelWidth   = 186
 	headerHeight = 140
-	footerHeight = 56
-	columnWidth  = 28
+	footerHeight = 75
+	columnWidth  = 25
 	rowHeight    = 19
 	panelGap     = 26
 )
@@ -63,7 +64,7 @@ func (c *canvas) header(x int, title string, columns []string) {
 
 // SVG draws a row for each event. Its left panel has the verdict on each setup, and its right one
 // the longest stall of each part on any setup.
-func (r Results) SVG(l Layout) []byte {
+func (r *Results) SVG(l Layout) []byte {
 	var c canvas
 	left := margin + labelWidth
 	right := left + len(l.Setups)*columnWidth + panelGap
@@ -78,7 +79,7 @@ func (r Results) SVG(l Layout) []byte {
 			c.text(margin, y, "", event)
 			longest := map[string]float64{}
 			for i, setup := range l.Setups {
-				result, exists := r[setup+"/"+event]
+				result, exists := r.Cells[setup+"/"+event]
 				if exists {
 					c.verdict(left+i*columnWidth, y, result)
 				}
@@ -102,15 +103,19 @@ func (r Results) SVG(l Layout) []byte {
 }
 
 func (c *canvas) verdict(x, y int, r Result) {
+	const maxInitials = 2 // that fit a box
+
 	var initials strings.Builder
 	for _, law := range r.Broken {
 		fmt.Fprintf(&initials, "%.1s", strings.ToUpper(law))
 	}
 	switch {
-	case r.passed():
+	case len(r.Broken) > maxInitials:
+		c.box(x, y, "failed", fmt.Sprint(len(r.Broken)))
+	case r.Failures > 0:
+		c.box(x, y, "failed", cmp.Or(initials.String(), "!"))
+	case r.Runs > 0:
 		c.box(x, y, "passed", "✓")
-	case len(r.Broken) > 0:
-		c.box(x, y, "failed", initials.String())
 	default:
 		c.box(x, y, "missing", "?")
 	}
@@ -133,8 +138,9 @@ func (c *canvas) stall(x, y int, seconds float64) {
 
 func (c *canvas) legend(y int) {
 	for i, entry := range []struct{ class, mark, meaning string }{
-		{"passed", "✓", "All four laws held."},
-		{"failed", "H", "The laws with these initials were broken: Safe, Back, Guest, Honest."},
+		{"passed", "✓", "All five laws held in every run."},
+		{"failed", "H", "A run broke Safe, Back, Guest, Honest or Quiet. A digit counts the laws, and ! is a run that could not be judged."},
+		{"missing", "?", "The cell did not run on this commit."},
 		{"none", "1.0", "Each part is called once a second, so this is no stall. A stall includes the event itself."},
 	} {
 		c.box(margin, y+i*rowHeight, entry.class, entry.mark)

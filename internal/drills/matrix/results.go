@@ -2,97 +2,167 @@
 package matrix
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 )
 
-// A Result is the verdict on one cell. The zero value stands for a cell that has not been judged.
-type Result struct {
-	Broken []string           `json:"broken,omitempty"` // the names of the violated laws
-	Stalls map[string]float64 `json:"stalls,omitempty"` // the longest of each part, in seconds
+// A Run is the verdict on one run of a cell.
+type Run struct {
+	Cell, Commit string
+	Ended        time.Time
+	Broken       []string                 // the names of the violated laws
+	Stalls       map[string]time.Duration // nil if the run ended before it could be judged
 }
 
-// NewResult rounds the stalls to tenths of a second.
-func NewResult(broken []string, stalls map[string]time.Duration) Result {
-	r := Result{Broken: broken, Stalls: map[string]float64{}}
-	for part, stall := range stalls {
-		r.Stalls[part] = math.Round(10*stall.Seconds()) / 10
+// Append adds a run to a journal. It is safe for concurrent use.
+func Append(journal string, run Run) error {
+	file, err := os.OpenFile(journal, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	return errors.Join(json.NewEncoder(file).Encode(run), file.Close())
+}
+
+func readJournal(journal string) (runs []Run, err error) {
+	text, err := os.ReadFile(journal)
+	if err != nil {
+		return nil, fmt.Errorf("%w: run make drills first", err)
+	}
+
+	for line := range bytes.Lines(text) {
+		var run Run
+		if err := json.Unmarshal(line, &run); err != nil {
+			return nil, fmt.Errorf("read %s: %w", journal, err)
+		}
+		runs = append(runs, run)
+	}
+	return runs, nil
+}
+
+// A Result sums up the runs of one cell.
+type Result struct {
+	Runs     int                `json:"runs"`
+	Failures int                `json:"failures"`         // the runs that broke a law, or could not be judged
+	Broken   []string           `json:"broken,omitempty"` // the laws that any run has violated
+	Stalls   map[string]float64 `json:"stalls,omitempty"` // the longest of each part, in seconds
+}
+
+func (r Result) with(run Run) Result {
+	r.Runs++
+	if len(run.Broken) > 0 || run.Stalls == nil {
+		r.Failures++
+	}
+
+	r.Broken = slices.Concat(r.Broken, run.Broken)
+	slices.Sort(r.Broken)
+	r.Broken = slices.Compact(r.Broken)
+
+	if r.Stalls == nil {
+		r.Stalls = map[string]float64{}
+	}
+	for part, stall := range run.Stalls {
+		r.Stalls[part] = max(r.Stalls[part], math.Round(10*stall.Seconds())/10)
 	}
 	return r
 }
 
-// Results holds a Result for each cell, by a name of the form setup/event.
-type Results map[string]Result
+// Results sums up all runs on one commit.
+type Results struct {
+	Commit string
+	Until  time.Time         // the end of the last run that is counted
+	Cells  map[string]Result // by names of the form setup/event
+}
 
-// Merge returns the results of the given cells. It takes each from CELL/result.json in dir if that
-// exists, and otherwise from the file that Save has written.
-func Merge(file, dir string, cells []string) (Results, error) {
-	stored, err := read(file, Results{})
+// Load reads the file that Save has written.
+func Load(file string) (*Results, error) {
+	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
-	merged := Results{}
-	for _, cell := range cells {
-		merged[cell], err = read(filepath.Join(dir, cell, "result.json"), stored[cell])
-		if err != nil {
-			return nil, err
-		}
+
+	r := &Results{Cells: map[string]Result{}}
+	if err := json.Unmarshal(text, r); err != nil {
+		return nil, fmt.Errorf("read %s: %w", file, err)
 	}
-	return merged, nil
+	return r, nil
 }
 
-func read[T any](file string, ifMissing T) (value T, err error) {
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return ifMissing, nil
+// Merge counts the new runs of a journal. If its last run is new and on another commit, the runs on
+// that commit replace all results.
+func (r *Results) Merge(journal string) error {
+	runs, err := readJournal(journal)
+	if err != nil || len(runs) == 0 {
+		return err
 	}
-	if err == nil {
-		err = json.Unmarshal(text, &value)
+	slices.SortFunc(runs, func(a, b Run) int { return a.Ended.Compare(b.Ended) })
+
+	last := runs[len(runs)-1]
+	if !last.Ended.After(r.Until) {
+		return nil
 	}
-	if err != nil {
-		return value, fmt.Errorf("read %s: %w", file, err)
+	if last.Commit != r.Commit {
+		*r = Results{Commit: last.Commit, Cells: map[string]Result{}}
 	}
-	return value, nil
+
+	for _, run := range runs {
+		if run.Commit == r.Commit && run.Ended.After(r.Until) {
+			r.Cells[run.Cell] = r.Cells[run.Cell].with(run)
+		}
+	}
+	r.Until = last.Ended
+	return nil
+}
+
+// Keep leaves exactly the given cells, including those that have not run.
+func (r *Results) Keep(cells []string) {
+	kept := map[string]Result{}
+	for _, cell := range cells {
+		kept[cell] = r.Cells[cell]
+	}
+	r.Cells = kept
 }
 
 // Save writes the results as JSON with one cell on each line, so that a diff shows what was
 // repeated.
-func (r Results) Save(file string) error {
+func (r *Results) Save(file string) error {
 	var lines []string
-	for _, cell := range slices.Sorted(maps.Keys(r)) {
-		text, err := json.Marshal(r[cell])
+	for _, cell := range slices.Sorted(maps.Keys(r.Cells)) {
+		text, err := json.Marshal(r.Cells[cell])
 		if err != nil {
 			return err
 		}
 		lines = append(lines, fmt.Sprintf("%q: %s", cell, text))
 	}
-	return os.WriteFile(file, []byte("{\n"+strings.Join(lines, ",\n")+"\n}\n"), 0o644)
+
+	head := fmt.Sprintf(`{"commit": %q, "until": %q, "cells": {`, r.Commit, r.Until.Format(time.RFC3339Nano))
+	return os.WriteFile(file, []byte(head+"\n"+strings.Join(lines, ",\n")+"\n}}\n"), 0o644)
 }
 
-func (r Result) passed() bool { return len(r.Broken) == 0 && len(r.Stalls) > 0 }
-
 // Summary counts the cells by their verdicts.
-func (r Results) Summary() string {
+func (r *Results) Summary() string {
 	var passed, failed int
-	for _, result := range r {
-		if result.passed() {
-			passed++
-		} else if len(result.Broken) > 0 {
+	for _, result := range r.Cells {
+		if result.Failures > 0 {
 			failed++
+		} else if result.Runs > 0 {
+			passed++
 		}
 	}
-	text := fmt.Sprintf("%d of %d cells pass", passed, len(r))
-	if missing := len(r) - passed - failed; missing > 0 {
-		text += fmt.Sprintf(", and %d (?) lack a result", missing)
+
+	if passed+failed == 0 {
+		return "No cell has run"
+	}
+	text := fmt.Sprintf("On commit %.8s, %d of %d cells passed every run, and %d failed", r.Commit, passed, len(r.Cells), failed)
+	if missing := len(r.Cells) - passed - failed; missing > 0 {
+		text += fmt.Sprintf("; %d did not run", missing)
 	}
 	return text
 }

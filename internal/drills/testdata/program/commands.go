@@ -1,34 +1,27 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
 	"database/sql"
 	"encoding/json"
-	"io"
 	"os"
 	"sync"
 	"time"
 
-	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/election"
-	"github.com/nines-go/nines/filestore"
-	"github.com/nines-go/nines/filestore/sqlstore"
 )
 
 // A command begins or finishes a piece of long work.
 type command struct {
 	Op     string
 	Finish bool
-	Length time.Duration // of the work's statement, if it has one
+	Args   []string
 }
 
 // A run is the execution of one command.
 type run struct {
 	*record
-	length time.Duration
+	args   []string
 	begun  func()          // tells the drills that the work is in flight
 	finish context.Context // ends when the work may finish
 }
@@ -39,14 +32,20 @@ func (r run) pause() {
 }
 
 var works = map[string]func(*program, context.Context, run) error{
-	"transaction":  (*program).longTransaction,
-	"statement":    (*program).longStatement,
-	"download":     (*program).slowDownload,
-	"export":       (*program).export,
-	"flood":        (*program).flood,
-	"hold fence":   (*program).holdFence,
-	"hold mutex":   (*program).holdMutex,
-	"lose service": (*program).loseService,
+	"transaction":      (*program).longTransaction,
+	"statement":        (*program).longStatement,
+	"download":         (*program).slowDownload,
+	"export":           (*program).export,
+	"flood":            (*program).flood,
+	"hold fence":       (*program).holdFence,
+	"hold mutex":       (*program).holdMutex,
+	"hold mutex fence": (*program).holdMutexFence,
+	"long commit":      (*program).longCommit,
+	"bulk":             (*program).commitInBulk,
+	"audit":            (*program).auditFiles,
+	"set reminders":    (*program).setReminders,
+	"move source":      (*program).moveSource,
+	"lose service":     (*program).loseService,
 }
 
 // readCommands reads standard input. It exits when that closes, so that no node outlives the
@@ -73,14 +72,16 @@ func (p *program) obey(ctx context.Context, commands <-chan command) {
 		}
 		finish, cancel := context.WithCancel(ctx)
 		finishers[c.Op] = cancel
-		begun := func() { p.write(record{Op: "begun", Start: p.now(), Name: c.Op}) }
-		go p.record(c.Op, func(r *record) error { return works[c.Op](p, ctx, run{r, c.Length, begun, finish}) })
+		begun := func() { p.observe("begun", c.Op, 0) }
+		go p.record(c.Op, func(r *record) error { return works[c.Op](p, ctx, run{r, c.Args, begun, finish}) })
 	}
 }
 
 // longTransaction reads, waits and writes. On SQLite it only reads, because a writer stops all
 // others.
 func (p *program) longTransaction(ctx context.Context, r run) error {
+	defer p.borrow()()
+
 	readOnly := p.Driver == "sqlite"
 	tx, err := p.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: readOnly})
 	if err != nil {
@@ -100,50 +101,24 @@ func (p *program) longTransaction(ctx context.Context, r run) error {
 }
 
 func (p *program) longStatement(ctx context.Context, r run) error {
+	defer p.borrow()()
+
 	r.begun()
-	return p.sleepOnServer(ctx, p.db, r.length)
+	return p.sleepOnServer(ctx, must(time.ParseDuration(r.args[0])))
 }
 
-func (p *program) slowDownload(ctx context.Context, r run) error {
-	const size = 1 << 20 // two chunks
-	return p.download(ctx, r, p.files, size)
-}
+// longCommit writes, and commits when the work may finish. Unlike the other work, it does not ask a
+// router for more time, because no program expects that its commit will wait.
+func (p *program) longCommit(_ context.Context, r run) error {
+	ctx := context.Background()
+	return p.inTx(ctx, func(tx *sql.Tx) error {
+		if err := insert(ctx, tx, r.Op, r.Name, 0); err != nil {
+			return err
+		}
 
-// export downloads a large file as a database user who may only read.
-func (p *program) export(ctx context.Context, r run) error {
-	const size = 40 << 20 // enough that a store might want the room back
-	pool := must(sql.Open(p.Driver, p.ReaderDSN))
-	defer pool.Close()
-	store := must(sqlstore.Open(ctx, sqlstore.Config{DB: must(nines.WrapDB(ctx, pool))}))
-	defer store.Close()
-	return p.download(ctx, r, store, size)
-}
-
-// download begins to read a file from a store, replaces the file, waits, and reads the rest.
-func (p *program) download(ctx context.Context, r run, from *filestore.Store, size int) error {
-	content := make([]byte, size)
-	rand.Read(content)
-	if _, err := p.files.WriteFile(ctx, r.Name, content, nil); err != nil {
-		return err
-	}
-	body, _, err := from.Get(ctx, r.Name, nil)
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	var got bytes.Buffer
-	if _, err := io.CopyN(&got, body, 1); err != nil {
-		return err
-	}
-	if _, err := p.files.WriteFile(ctx, r.Name, []byte("replaced"), nil); err != nil {
-		return err
-	}
-	r.pause()
-	_, err = io.Copy(&got, body)
-	if err == nil && !bytes.Equal(got.Bytes(), content) {
-		r.Wrong = "a download differs from its file"
-	}
-	return err
+		r.pause()
+		return tx.Commit()
+	})
 }
 
 // flood keeps more requests in flight than the pool has connections. The drills have locked their
@@ -154,6 +129,7 @@ func (p *program) flood(ctx context.Context, r run) error {
 		requests.Go(func() {
 			for live := true; live; live = sleep(r.finish, p.Interval) {
 				_ = p.record("order", func(*record) error {
+					defer p.borrow()()
 					_, err := p.db.ExecContext(ctx, "DELETE FROM orders")
 					return err
 				})
@@ -163,29 +139,6 @@ func (p *program) flood(ctx context.Context, r run) error {
 	r.begun()
 	requests.Wait()
 	return nil
-}
-
-// holdFence stays in a fenced transaction. It then tries to write, whatever has happened meanwhile.
-func (p *program) holdFence(ctx context.Context, r run) error {
-	state := p.elector.State()
-	if !state.Leading {
-		return election.ErrNotLeader
-	}
-	return p.writeFenced(ctx, r.Name, state.Term, func(tx *sql.Tx) {
-		r.begun()
-		_ = p.sleepOnServer(ctx, tx, r.length)
-		<-r.finish.Done()
-	})
-}
-
-// holdMutex is like holdFence, for the mutex.
-func (p *program) holdMutex(ctx context.Context, r run) error {
-	lock, err := p.mutex.Lock(ctx)
-	if err != nil {
-		return err
-	}
-	r.pause()
-	return p.writeAndUnlock(ctx, r.Name, lock)
 }
 
 func (p *program) loseService(_ context.Context, r run) error {

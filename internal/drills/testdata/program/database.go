@@ -5,46 +5,10 @@ import (
 	"database/sql"
 	"fmt"
 	"time"
-
-	_ "github.com/go-sql-driver/mysql"
-	_ "github.com/lib/pq"
-	_ "modernc.org/sqlite"
-
-	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/ha"
 )
 
-const clusterName = "drills"
-
-// pools has a function for each kind of pool, which sets the program's db and app.
-var pools = map[string]func(*program, context.Context, *ha.Options){
-	"":       (*program).openPlain,
-	"router": (*program).openRouter,
-}
-
-func (p *program) openPlain(ctx context.Context, opts *ha.Options) {
-	p.db = must(sql.Open(p.Driver, p.DSN))
-	p.db.SetMaxOpenConns(p.MaxConns)
-	p.db.SetMaxIdleConns(p.MaxConns)
-	p.db.SetConnMaxLifetime(p.Lifetime)
-	p.db.SetConnMaxIdleTime(p.IdleTime)
-	p.app = must(ha.Open(ctx, p.db, clusterName, opts))
-}
-
-func (p *program) openRouter(ctx context.Context, opts *ha.Options) {
-	cfg := dbrouter.Config{
-		DriverName: p.Driver, DataSource: p.DSN, Pooler: p.Pooler,
-		MaxOpenConns: p.MaxConns, ConnMaxLifetime: p.Lifetime,
-	}
-	if p.ReplicaDSN != "" {
-		cfg.DataSourceReplicas = []string{p.ReplicaDSN}
-	}
-	router := must(dbrouter.Open(ctx, cfg))
-	p.db, p.app = router.DB(), must(ha.Open(ctx, router, clusterName, opts))
-}
-
 // migrate creates the application's tables. Every effect is a row of the ledger, which the drills
-// read at the end. Only the requests of the command "flood" use orders.
+// read at the end. Only the requests of the command "flood" use orders, and products is only read.
 func (p *program) migrate(ctx context.Context) error {
 	id := "bigserial PRIMARY KEY"
 	switch p.Driver {
@@ -56,6 +20,7 @@ func (p *program) migrate(ctx context.Context) error {
 	for _, table := range []string{
 		"ledger (id " + id + ", kind varchar(20), name varchar(80), term bigint)",
 		"orders (id " + id + ")",
+		"products (id " + id + ")",
 	} {
 		if _, err := p.db.ExecContext(ctx, "CREATE TABLE IF NOT EXISTS "+table); err != nil {
 			return err
@@ -77,6 +42,8 @@ func insert(ctx context.Context, db execer, kind, name string, term uint64) erro
 
 // inTx calls fn with a transaction, which is rolled back unless fn commits it.
 func (p *program) inTx(ctx context.Context, fn func(*sql.Tx) error) error {
+	defer p.borrow()()
+
 	tx, err := p.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -85,12 +52,15 @@ func (p *program) inTx(ctx context.Context, fn func(*sql.Tx) error) error {
 	return fn(tx)
 }
 
-type querier interface {
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+// pauseInTx keeps a transaction open for d, except on SQLite, where it would stop all other writers.
+func (p *program) pauseInTx(ctx context.Context, d time.Duration) {
+	if p.Driver != "sqlite" {
+		sleep(ctx, d)
+	}
 }
 
 // sleepOnServer runs a statement that takes d. It does nothing on SQLite, which has no server.
-func (p *program) sleepOnServer(ctx context.Context, db querier, d time.Duration) error {
+func (p *program) sleepOnServer(ctx context.Context, d time.Duration) error {
 	query := "SELECT 0 FROM pg_sleep(%f)"
 	switch p.Driver {
 	case "sqlite":
@@ -99,7 +69,7 @@ func (p *program) sleepOnServer(ctx context.Context, db querier, d time.Duration
 		query = "SELECT SLEEP(%f)"
 	}
 	var interrupted bool
-	err := db.QueryRowContext(ctx, fmt.Sprintf(query, d.Seconds())).Scan(&interrupted)
+	err := p.db.QueryRowContext(ctx, fmt.Sprintf(query, d.Seconds())).Scan(&interrupted)
 	if interrupted {
 		return fmt.Errorf("a statement of %v was interrupted", d)
 	}

@@ -27,7 +27,7 @@ func (p *program) addForwarder(context.Context) {
 			return errors.New("this node has no peer")
 		}
 		peer := peers[rand.N(len(peers))]
-		responder, err := p.get(ctx, "/session?"+url.Values{"node": {peer}, "name": {r.Name}}.Encode())
+		responder, err := p.send(ctx, "POST", "/session?"+url.Values{"node": {peer}, "name": {r.Name}}.Encode())
 		if err == nil && responder != peer {
 			r.Wrong = fmt.Sprintf("%q responded to a request for %q", responder, peer)
 		}

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
+	"time"
 )
 
 // A service is something that only the web nodes use, such as a directory of users.
@@ -26,8 +27,15 @@ func (s *service) Check(context.Context) error {
 }
 
 // checkLine matches the first line of a check's result. A message can have further lines.
-var checkLine = regexp.MustCompile(`(?m)^(cluster|database|database pool|values|rate limits|cache.*?|storage|files|` +
+var checkLine = regexp.MustCompile(`(?m)^(cluster|database.*?|background.*?|values|rate limits|cache.*?|storage|files|` +
 	`jobs|sockets|outbox|leader|forward.*?|service): (.*)$`)
+
+// monitor repeats a call with a deadline that leaves the checks their own timeouts. A check must not
+// fail only because its caller has given up.
+func (p *program) monitor(op string, fn call) {
+	const timeout = 10 * time.Second
+	p.eachInterval(func(context.Context) { p.requestWithin(timeout, op, fn) })
+}
 
 // addHealth records what a load balancer and an operator would see.
 func (p *program) addHealth(context.Context) {
@@ -35,12 +43,13 @@ func (p *program) addHealth(context.Context) {
 	p.mux.Handle("/readyz", health)
 	if p.isWeb() {
 		check(p.app.Add(&p.service))
+		p.monitor("ready", func(ctx context.Context, _ *record) error {
+			_, err := p.send(ctx, "GET", "/readyz")
+			return err
+		})
 	}
-	p.onWebNodes("ready", func(ctx context.Context, _ *record) error {
-		_, err := p.get(ctx, "/readyz")
-		return err
-	})
-	p.onEveryNode("health", func(ctx context.Context, r *record) error {
+
+	p.monitor("health", func(ctx context.Context, r *record) error {
 		// The worker has no server, so the handler is called directly.
 		request := httptest.NewRequestWithContext(ctx, "GET", "http://127.0.0.1/healthz?verbose", nil)
 		request.RemoteAddr = "127.0.0.1:1"
@@ -64,9 +73,9 @@ func (p *program) addHealth(context.Context) {
 // Without idle connections, the client never repeats a request by itself.
 var client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
-// get sends a request to this node's own server.
-func (p *program) get(ctx context.Context, path string) (string, error) {
-	response, err := client.Do(must(http.NewRequestWithContext(ctx, "GET", "http://"+p.Addr+path, nil)))
+// send sends a request to this node's own server.
+func (p *program) send(ctx context.Context, method, path string) (string, error) {
+	response, err := client.Do(must(http.NewRequestWithContext(ctx, method, "http://"+p.Addr+path, nil)))
 	if err != nil {
 		return "", err
 	}

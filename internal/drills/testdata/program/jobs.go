@@ -3,53 +3,101 @@ package main
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"time"
 
 	"github.com/nines-go/nines/jobs"
 )
 
+// Each node runs two slow jobs that overlap, so that one is in flight whenever a fault strikes.
+const (
+	slowWorkers = 2
+	slowJobTime = 3500 * time.Millisecond
+)
+
 // A task adds one row to the ledger. A scheduled one has no Name.
-type task struct{ Name string }
+type task struct {
+	Name string
+	Slow bool
+}
 
 func (task) Kind() string { return "task" }
 
+// A reminder does nothing.
+type reminder struct{}
+
+func (reminder) Kind() string { return "reminder" }
+
 // addJobs gives each node a queue of its own, so that its peers cannot hide a runner that is stuck.
-// All nodes share the queue of the schedule.
+// All nodes share the queues of the schedule and of the slow jobs.
 func (p *program) addJobs(context.Context) {
-	runner := must(p.app.Jobs(&jobs.Config{Queues: map[string]int{"default": 4, p.Name: 4}}))
-	check(jobs.AddWorker(runner, p.work, &jobs.WorkerOptions{Timeout: p.Timeout}))
-	check(runner.Schedule("tick", jobs.Every(time.Second), task{}, &jobs.ScheduleOptions{Overlap: jobs.OverlapAllow}))
-	p.onEveryNode("enqueue", func(ctx context.Context, r *record) error {
-		_, err := runner.Enqueue(ctx, task{r.Name}, &jobs.EnqueueOptions{Queue: p.Name})
-		return err
+	p.runner = must(p.app.Jobs(&jobs.Config{Queues: map[string]int{"default": 2, p.Name: 2, "slow": slowWorkers}}))
+	check(jobs.AddWorker(p.runner, p.work, &jobs.WorkerOptions{Backoff: 100 * time.Millisecond}))
+	check(jobs.AddWorker(p.runner, func(context.Context, *jobs.Job[reminder]) error { return nil }, nil))
+
+	everySlot := &jobs.ScheduleOptions{Overlap: jobs.OverlapAllow, CatchUp: jobs.All(1000)}
+	check(p.runner.Schedule("tick", jobs.Every(time.Second), task{}, everySlot))
+
+	p.eachInterval(func(context.Context) {
+		if p.slowJobs.Load() < slowWorkers {
+			p.enqueue("slow")
+		}
+		p.enqueue(p.Name)
 	})
 }
 
-// work returns when ctx ends, as a worker must, even if the driver does not.
+func (p *program) enqueue(queue string) {
+	p.request("enqueue", p.borrowing(func(ctx context.Context, r *record) error {
+		_, err := p.runner.Enqueue(ctx, task{Name: r.Name, Slow: queue == "slow"}, &jobs.EnqueueOptions{Queue: queue})
+		return err
+	}))
+}
+
+// work tries to complete its job even after ctx has ended, like a worker that has not noticed yet.
 func (p *program) work(ctx context.Context, job *jobs.Job[task]) error {
-	op, name := "jobs", job.Args.Name
+	op := "jobs"
+	name := job.Args.Name
 	if name == "" {
-		op, name = "schedule", job.Slot.UTC().Format(time.RFC3339)
+		op = "schedule"
+		name = job.Slot.UTC().Format(time.RFC3339)
 	}
-	return p.record(op, func(r *record) error {
+
+	if job.Args.Slow {
+		p.slowJobs.Add(1)
+		defer p.slowJobs.Add(-1)
+
+		p.observe("attempt", name, int64(job.Attempt))
+		sleep(ctx, slowJobTime)
+	}
+
+	return p.request(op, func(ctx context.Context, r *record) error {
 		r.Name = name
-		done := make(chan error, 1)
-		go func() {
-			done <- p.inTx(ctx, func(tx *sql.Tx) error {
-				if err := insert(ctx, tx, op, name, 0); err != nil {
-					return err
-				}
-				if err := job.CompleteTx(ctx, tx); err != nil {
-					return err
-				}
-				return tx.Commit()
-			})
-		}()
-		select {
-		case err := <-done:
-			return err
-		case <-ctx.Done():
-			return ctx.Err()
+		r.Value = int64(job.Attempt)
+		if time.Now().Before(job.Slot) {
+			r.Wrong = "a slot ran before its time"
 		}
+
+		return p.inTx(ctx, func(tx *sql.Tx) error {
+			if err := insert(ctx, tx, op, name, 0); err != nil {
+				return err
+			}
+			if err := job.CompleteTx(ctx, tx); err != nil {
+				return err
+			}
+			return tx.Commit()
+		})
 	})
+}
+
+// setReminders adds a schedule for each of several customers.
+func (p *program) setReminders(ctx context.Context, r run) error {
+	const customers = 20
+	for i := range customers {
+		if err := p.runner.SetSchedule(ctx, fmt.Sprint("reminder-", i), jobs.Every(3*time.Second), reminder{}, nil); err != nil {
+			return err
+		}
+	}
+
+	r.begun()
+	return nil
 }

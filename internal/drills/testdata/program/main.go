@@ -10,10 +10,12 @@ import (
 	"database/sql"
 	"encoding/json"
 	"log"
+	"log/slog"
 	"net/http"
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -21,29 +23,43 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // config is described by programConfig in package drills.
 type config struct {
-	Name, Addr, ClusterAddr, Redis           string
-	Driver, Pool, DSN, ReplicaDSN, ReaderDSN string
-	Pooler, Listener                         bool
-	MaxConns                                 int
-	Epoch                                    time.Time
-	Interval, Timeout, Lifetime, IdleTime    time.Duration
-	Bursts                                   bool
+	Name, Addr, ClusterAddr, Redis        string
+	Driver, Pool, DSN, ReaderDSN          string
+	Replicas                              []string
+	Pooler, Listener, MovingSource        bool
+	BusyConns                             int64
+	MaxConns, BackgroundConns             int
+	Epoch                                 time.Time
+	Interval, Timeout, Lifetime, IdleTime time.Duration
+	Bursts                                bool
 }
 
 type program struct {
 	config
-	app    *ha.App
-	db     *sql.DB
-	mux    *http.ServeMux
-	probes []probe
+	app   *ha.App
+	mux   *http.ServeMux
+	loops []func(context.Context) // run while the program serves
+
+	db         *sql.DB                // takes the application's statements
+	pool       *sql.DB                // is db, or the master's pool of a router
+	background *sql.DB                // nil with one pool
+	borrowed   atomic.Int64           // see borrow
+	source     atomic.Pointer[string] // see connector
 
 	elector         *election.Elector
 	mutex, ownMutex *election.Mutex
 	files           *filestore.Store
+	hub             *wsfanout.Hub
+	outbox          *outbox.Outbox
+	runner          *jobs.Runner
+	slowJobs        atomic.Int64 // that run on this node
 
 	output  sync.Mutex
 	service service
@@ -55,32 +71,40 @@ var (
 	parts   = []func(*program, context.Context){
 		(*program).addQueries, (*program).addValues, (*program).addLimits, (*program).addCache,
 		(*program).addFiles, (*program).addJobs, (*program).addMessages, (*program).addLeader,
-		(*program).addMutex, (*program).addHealth,
+		(*program).addMutex, (*program).addDuty, (*program).addReads, (*program).addShares,
+		(*program).addHealth,
 	}
 )
 
 func main() {
-	log.SetFlags(log.Ltime | log.Lmicroseconds)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
+
 	p := &program{mux: http.NewServeMux()}
 	check(json.Unmarshal([]byte(os.Args[1]), &p.config))
+	p.source.Store(&p.DSN)
+	slog.SetDefault(slog.New(logRecorder{slog.NewTextHandler(os.Stderr, nil), p}))
 	commands := readCommands()
 
 	opts := &ha.Options{ClusterAddr: p.ClusterAddr, Cluster: func(c *cluster.Config) { c.NodeName = p.Name }}
 	for _, set := range options {
 		set(p, ctx, opts)
 	}
-	pools[p.Pool](p, ctx, opts)
+	p.open(ctx, opts)
+
 	check(p.app.Migrate(ctx, p.migrate))
 	for _, add := range parts {
 		add(p, ctx)
 	}
 	check(p.app.Add(func(context.Context) error {
 		go p.obey(ctx, commands)
-		p.runProbes(ctx)
+		for _, loop := range p.loops {
+			go loop(ctx)
+		}
+		<-ctx.Done()
 		return nil
 	}))
+
 	var server *http.Server
 	if p.isWeb() {
 		server = &http.Server{Addr: p.Addr, Handler: p.mux}
@@ -92,7 +116,7 @@ func (p *program) isWeb() bool { return p.Addr != "" }
 
 func check(err error) {
 	if err != nil {
-		log.Fatal(err)
+		log.New(os.Stderr, "", log.Ltime).Fatal(err) // The default logger would write a record.
 	}
 }
 

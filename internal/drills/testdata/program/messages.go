@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
+	"strings"
+	"time"
 
 	"github.com/nines-go/nines/wsfanout"
 )
@@ -13,21 +16,24 @@ import (
 // addMessages publishes to a topic of this node's, and through the outbox to a shared one. The
 // drills subscribe to all of them over WebSockets.
 func (p *program) addMessages(ctx context.Context) {
-	hub := must(p.app.Hub(&wsfanout.Config{
+	p.hub = must(p.app.Hub(&wsfanout.Config{
 		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{User: "reader"}, nil },
 		Authorize:    func(context.Context, wsfanout.Identity, string) error { return nil },
 	}))
-	p.mux.Handle("/ws", hub)
-	p.onEveryNode("publish", func(ctx context.Context, r *record) error {
-		_, err := hub.Publish(ctx, p.Name, []byte(strconv.Quote(r.Name)), nil)
-		return err
-	})
+	p.mux.Handle("/ws", p.hub)
 
-	box := must(p.app.Outbox(ctx, nil))
+	publish := func(ctx context.Context, r *record) error {
+		_, err := p.hub.Publish(ctx, p.Name, []byte(strconv.Quote(r.Name)), nil)
+		return err
+	}
+	p.onEveryNode("publish", publish)
+	p.inBursts("publish", publish)
+
+	p.outbox = must(p.app.Outbox(ctx, nil))
 	p.onWebNodes("commit", func(ctx context.Context, r *record) error {
 		if rand.N(5) == 0 {
 			// This message is rolled back, so no subscriber may get it.
-			err := p.inTx(ctx, func(tx *sql.Tx) error { return box.Publish(ctx, tx, "outbox", []byte(`"undone"`), nil) })
+			err := p.inTx(ctx, func(tx *sql.Tx) error { return p.outbox.Publish(ctx, tx, "outbox", []byte(`"undone"`), nil) })
 			if err != nil {
 				return err
 			}
@@ -36,10 +42,56 @@ func (p *program) addMessages(ctx context.Context) {
 			if err := insert(ctx, tx, "commit", r.Name, 0); err != nil {
 				return err
 			}
-			if err := box.Publish(ctx, tx, "outbox", []byte(strconv.Quote(r.Name)), nil); err != nil {
+			if err := p.outbox.Publish(ctx, tx, "outbox", []byte(strconv.Quote(r.Name)), nil); err != nil {
 				return err
 			}
+
+			p.pauseInTx(ctx, rand.N(2*thinkTime)) // A later row may commit first.
 			return tx.Commit()
 		})
 	})
+}
+
+// commitInBulk commits more than a hub retains or fills at once, and reads it slowly.
+func (p *program) commitInBulk(ctx context.Context, r run) error {
+	const (
+		messages = 1500
+		size     = 8 << 10
+		readTime = 8 * time.Millisecond
+	)
+	data := func(i int) string { return fmt.Sprintf(`"%d%s"`, i, strings.Repeat(" ", size)) }
+
+	subscription, err := p.hub.Subscribe(ctx, "bulk", nil)
+	if err != nil {
+		return err
+	}
+	defer subscription.Close()
+
+	err = p.inTx(ctx, func(tx *sql.Tx) error {
+		for i := range messages {
+			if err := p.outbox.Publish(ctx, tx, "bulk", []byte(data(i)), nil); err != nil {
+				return err
+			}
+		}
+		return tx.Commit()
+	})
+	if err != nil {
+		return err
+	}
+	r.begun()
+
+	for next := 0; next < messages; sleep(ctx, readTime) {
+		event, err := subscription.Next(ctx)
+		switch {
+		case err != nil:
+			return err
+		case event.Gap != "" && event.Filled:
+		case string(event.Data) == data(next):
+			next++
+		default:
+			r.Wrong = fmt.Sprintf("in place of message %d, a slow reader got data %.8q and gap %q", next, event.Data, event.Gap)
+			return nil
+		}
+	}
+	return nil
 }

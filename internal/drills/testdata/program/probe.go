@@ -2,94 +2,106 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
+	"errors"
 	"math/rand/v2"
-	"os"
+	"net"
+	"sync"
 	"time"
 )
 
-// A record is a laws.Record, which the previous release does not have.
-type record struct {
-	Node, Op   string
-	Start, End time.Duration
-	Name       string
-	Value      int64
-	Err, Wrong string
-}
+const (
+	burstSize   = 3 // calls on each web node
+	burstRounds = 3 // intervals from one burst to the next
+	// thinkTime is how long a request stays in the state in which a fault would harm it most.
+	thinkTime = 300 * time.Millisecond
+)
 
-// A probe is a call that the program repeats. It may fill in the details of its record, whose Name
-// is unique at first.
-type probe struct {
-	op   string
-	call func(context.Context, *record) error
-}
+// A call is one request. It may fill in the details of its record, whose Name is unique at first.
+type call func(context.Context, *record) error
 
-func (p *program) onEveryNode(op string, call func(context.Context, *record) error) {
-	p.probes = append(p.probes, probe{op, call})
-}
-
-func (p *program) onWebNodes(op string, call func(context.Context, *record) error) {
-	if p.isWeb() {
-		p.onEveryNode(op, call)
-	}
-}
-
-// runProbes repeats each probe until ctx ends. The probes are spread over the interval, unless the
-// configuration asks for bursts.
-func (p *program) runProbes(ctx context.Context) {
-	for _, probe := range p.probes {
-		var offset time.Duration
-		if !p.Bursts {
-			offset = rand.N(p.Interval)
+// repeat calls fn at each multiple of interval, less offset, while the program serves. It skips the
+// times that pass during a call.
+func (p *program) repeat(interval, offset time.Duration, fn func(context.Context)) {
+	p.loops = append(p.loops, func(ctx context.Context) {
+		for sleep(ctx, interval-(p.now()+offset)%interval) {
+			fn(ctx)
 		}
-		go func() {
-			for sleep(ctx, p.Interval-(p.now()+offset)%p.Interval) {
-				p.request(context.WithoutCancel(ctx), probe)
-			}
-		}()
-	}
-	<-ctx.Done()
+	})
 }
 
-// request makes one call. If there is a timeout, it returns by then even if the driver does not,
-// because a server's next request would not wait either.
-func (p *program) request(ctx context.Context, probe probe) {
-	ctx, cancel := p.withTimeout(ctx)
+// eachInterval is like repeat. It spreads the functions over the program's interval, unless the
+// configuration asks for bursts.
+func (p *program) eachInterval(fn func(context.Context)) {
+	var offset time.Duration
+	if !p.Bursts {
+		offset = rand.N(p.Interval)
+	}
+	p.repeat(p.Interval, offset, fn)
+}
+
+func (p *program) onEveryNode(op string, fn call) {
+	p.eachInterval(func(context.Context) { p.request(op, fn) })
+}
+
+func (p *program) onWebNodes(op string, fn call) {
+	if p.isWeb() {
+		p.onEveryNode(op, fn)
+	}
+}
+
+// inBursts has all web nodes make several calls at the same moment.
+func (p *program) inBursts(op string, fn call) {
+	if !p.isWeb() {
+		return
+	}
+
+	p.repeat(burstRounds*p.Interval, 0, func(context.Context) {
+		var burst sync.WaitGroup
+		for range burstSize {
+			burst.Go(func() { p.request(op, fn) })
+		}
+		burst.Wait()
+	})
+}
+
+func (p *program) request(op string, fn call) error { return p.requestWithin(p.Timeout, op, fn) }
+
+// requestWithin makes one call. If there is a timeout, it returns by then even if the driver does
+// not, because a server's next request would not wait either.
+func (p *program) requestWithin(timeout time.Duration, op string, fn call) error {
+	ctx, cancel := withTimeout(timeout)
+	defer cancel()
+
+	done := make(chan error, 1)
 	go func() {
-		defer cancel()
-		_ = p.record(probe.op, func(r *record) error { return probe.call(ctx, r) })
+		done <- p.record(op, func(r *record) error {
+			err := fn(ctx, r)
+			r.Late = ctx.Err() != nil || p.isDriverTimeout(err)
+			return err
+		})
 	}()
-	<-ctx.Done()
-}
 
-func (p *program) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if p.Timeout == 0 {
-		return context.WithCancel(ctx)
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return context.WithTimeout(ctx, p.Timeout)
 }
 
-// record calls fn, and writes a record with its result.
-func (p *program) record(op string, fn func(*record) error) error {
-	r := record{Op: op, Start: p.now()}
-	r.Name = fmt.Sprintf("%s-%d", p.Name, r.Start)
-	err := fn(&r)
-	if err != nil {
-		r.Err = err.Error()
+// isDriverTimeout reports whether the data source's connect timeout has ended a call. A router must
+// connect again instead.
+func (p *program) isDriverTimeout(err error) bool {
+	netErr, ok := errors.AsType[net.Error](err)
+	return ok && netErr.Timeout() && p.Pool != "router"
+}
+
+func withTimeout(timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == 0 {
+		return context.WithCancel(context.Background())
 	}
-	p.write(r)
-	return err
+	return context.WithTimeout(context.Background(), timeout)
 }
-
-func (p *program) write(r record) {
-	r.Node, r.End = p.Name, p.now()
-	p.output.Lock()
-	defer p.output.Unlock()
-	check(json.NewEncoder(os.Stdout).Encode(r))
-}
-
-func (p *program) now() time.Duration { return time.Since(p.Epoch) }
 
 // sleep waits for d, and reports whether ctx is still live.
 func sleep(ctx context.Context, d time.Duration) bool {

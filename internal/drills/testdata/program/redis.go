@@ -1,6 +1,6 @@
 //go:build ignore
 
-// This file takes the place of pgx.go when the program is built in the module of redisbroker.
+// This file takes the place of pgx.go when the program is built with the module of redisbroker.
 
 package main
 

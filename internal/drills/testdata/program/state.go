@@ -2,11 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/cluster/cache"
@@ -16,6 +13,8 @@ import (
 // addQueries writes a row and reads it back, which a router may do on a replica.
 func (p *program) addQueries(context.Context) {
 	p.onWebNodes("queries", func(ctx context.Context, r *record) error {
+		defer p.borrow()()
+
 		if err := insert(ctx, p.db, "queries", r.Name, 0); err != nil {
 			return err
 		}
@@ -32,7 +31,8 @@ func (p *program) addQueries(context.Context) {
 func (p *program) addValues(ctx context.Context) {
 	values := p.app.Values()
 	must(values.Add(ctx, "counter", []byte("0"), time.Hour))
-	p.onWebNodes("values", func(ctx context.Context, r *record) error {
+
+	increment := p.borrowing(func(ctx context.Context, r *record) error {
 		old, err := values.Get(ctx, "counter")
 		if err != nil {
 			return err
@@ -42,57 +42,72 @@ func (p *program) addValues(ctx context.Context) {
 		if swapped {
 			r.Name = "swapped"
 		}
+		r.Refused = !swapped
 		return err
 	})
+	p.onWebNodes("values", increment)
+	p.inBursts("values", increment)
 }
 
-// addLimits competes for the one call that each interval allows.
+// addLimits asks for a new key, which must be allowed, and competes for the one call that each burst
+// allows.
 func (p *program) addLimits(ctx context.Context) {
 	limiter := must(p.app.Limiter(ctx, nil))
+	allow := func(ctx context.Context, key string) (bool, error) {
+		defer p.borrow()()
+		result, err := limiter.Allow(ctx, ratelimit.Limit{Key: key, Max: 1, Interval: time.Hour})
+		return result.Allowed, err
+	}
+
 	p.onWebNodes("limits", func(ctx context.Context, r *record) error {
-		r.Value = int64(r.Start / p.Interval)
+		allowed, err := allow(ctx, r.Name)
+		if err == nil && !allowed {
+			return fmt.Errorf("the first call for key %s was refused", r.Name)
+		}
+		return err
+	})
+
+	p.inBursts("limits", func(ctx context.Context, r *record) error {
+		r.Value = int64(r.Start / (burstRounds * p.Interval))
+
 		shared := limiter.Check(ctx) == nil // Otherwise the node enforces the limits alone.
-		result, err := limiter.Allow(ctx, ratelimit.Limit{Key: fmt.Sprint(r.Value), Max: 1, Interval: time.Hour})
-		if result.Allowed && shared && limiter.Check(ctx) == nil {
+		allowed, err := allow(ctx, fmt.Sprint(r.Value))
+		if allowed && shared && limiter.Check(ctx) == nil {
 			r.Name = "allowed"
 		}
+		r.Refused = !allowed
 		return err
 	})
 }
 
-// addCache caches the time of each load, which shows whether an entry has survived an invalidation.
+// addCache caches the time at which each load began, which shows whether an entry has survived an
+// invalidation. One key loads so slowly that invalidations overtake it, and one is never invalidated.
 func (p *program) addCache(context.Context) {
-	times := must(cache.New(cache.Config[time.Duration]{
-		Node: p.app.Node(), DB: p.app.DB(), Name: "times",
-		Load: func(context.Context, string) (time.Duration, error) { return p.now(), nil },
-	}))
+	load := func(ctx context.Context, key string) (time.Duration, error) {
+		began := p.now()
+		if key == "slow" {
+			sleep(ctx, thinkTime)
+		}
+		return began, nil
+	}
+	times := must(cache.New(cache.Config[time.Duration]{Node: p.app.Node(), DB: p.app.DB(), Name: "times", Load: load}))
 	check(p.app.Add(times))
-	p.onWebNodes("cache", func(ctx context.Context, _ *record) error { return times.Invalidate(ctx, "key") })
-	p.onEveryNode("lookup", func(ctx context.Context, r *record) error {
-		loaded, err := times.Get(ctx, "key")
-		r.Value = int64(loaded)
-		return err
-	})
-}
 
-// addFiles reads the file that was last stored, and stores another. Each file contains its key.
-func (p *program) addFiles(ctx context.Context) {
-	p.files = must(p.app.Files(ctx, nil))
-	var last atomic.Value
-	p.onWebNodes("files", func(ctx context.Context, r *record) error {
-		if key, ok := last.Load().(string); ok {
-			content, err := p.files.ReadFile(ctx, key)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	keys := []string{"quick", "slow"}
+	p.onWebNodes("cache", func(ctx context.Context, _ *record) error { return times.Invalidate(ctx, keys...) })
+	for _, key := range keys {
+		p.repeat(watchInterval, 0, func(ctx context.Context) {
+			p.record("lookup", func(r *record) error {
+				loaded, err := times.Get(ctx, key)
+				r.Value = int64(loaded)
 				return err
-			}
-			if string(content) != key {
-				r.Wrong = fmt.Sprintf("file %s contains %q (error: %v)", key, content, err)
-			}
-		}
-		_, err := p.files.WriteFile(ctx, r.Name, []byte(r.Name), nil)
-		if err == nil {
-			last.Store(r.Name)
-		}
+			})
+		})
+	}
+
+	p.onEveryNode("hit", func(ctx context.Context, r *record) error {
+		loaded, err := times.Get(ctx, "constant")
+		r.Refused = loaded >= r.Start
 		return err
 	})
 }

@@ -1,0 +1,233 @@
+package drills
+
+// A plant is a fault that an overlay puts into the library.
+type plant struct {
+	name      string
+	cell      string // that must catch it
+	violation string // a pattern for one of that cell's violations
+
+	// The code replaces the anchor, which occurs once in the file. In the code, ANCHOR stands for the
+	// anchor, and REACHED for a statement that tells the proof that the fault has happened.
+	file, anchor, code string
+}
+
+// These anchors serve several plants.
+const (
+	inPublish = "func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *PublishOptions) (Position, error) {"
+	inEnqueue = "func (r *Runner) Enqueue(ctx context.Context, args Args, opts *EnqueueOptions) (id int64, err error) {"
+	inAllow   = "func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {"
+	inUsable  = "return authoritative && inv.view.usable.Load()"
+	inServe   = "return a.Run(ctx, nines.Config{Server: server})"
+)
+
+// calmCell is the cheapest cell, for the faults that need no event.
+const calmCell = "pgx/documented-dump"
+
+// plants has at least one fault for each guarantee in the table of laws of docs/reliability.md.
+var plants = []plant{
+	// Safe
+	{
+		name: "write-is-lost", cell: "router-pgx/documented-dump", violation: `^safe: .* its row is missing`,
+		file: "dbrouter/dbconn.go", anchor: "return c.exec(ctx, sqlconn.Request{Query: query, Args: args})",
+		code: `if len(query) > 70 && query[:18] == "INSERT INTO ledger" && query[len(query)-6] < '3' {
+			REACHED; return driver.RowsAffected(1), nil }; ANCHOR`,
+	},
+	{
+		name: "file-does-not-last", cell: calmCell, violation: `^safe: .* old file on`,
+		file: "filestore/helpers.go", anchor: "o.Size = int64(len(b))",
+		code: `ANCHOR; later, _ := context.WithTimeout(context.Background(), 3e9)
+			context.AfterFunc(later, func() { REACHED; s.Delete(context.Background(), key) })`,
+	},
+	{
+		name: "jobs-are-not-rescued", cell: "pgx/kill", violation: `^safe: .* was enqueued, but has not run`,
+		file: "jobs/rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
+		code: `REACHED; orphans = nil; ANCHOR`,
+	},
+	{
+		name: "replaced-attempt-completes", cell: "pgx/freeze", violation: `^safe: .* (jobs .* twice|also had attempt)`,
+		file: "jobs/job.go", anchor: `return j.e.writeError("completion", ok, err)`,
+		code: `if err == nil && !ok { REACHED; ok = true }; ANCHOR`,
+	},
+	{
+		name: "slots-are-skipped", cell: "pgx/stall-4s", violation: `^safe: .* slot .* has not run`,
+		file: "jobs/internal/scheduler/advance.go", anchor: "n: int(c.CatchMax)}",
+		code: `n: 1}; REACHED`,
+	},
+	{
+		name: "lead-ends-late", cell: "pgx/cut-in-mutex", violation: `^safe: .* led after a later leader`,
+		file: "election/lead.go", anchor: "err = fn(watched, s.term)",
+		code: `late, end := context.WithCancel(context.Background())
+			context.AfterFunc(watched, func() { REACHED; delay, _ := context.WithTimeout(late, 3e9); <-delay.Done(); end() })
+			err = fn(late, s.term)`,
+	},
+	{
+		name: "mutex-outlives-lease", cell: "pgx/cut-in-mutex", violation: `^safe: .* after a later holder`,
+		file: "election/lock.go", anchor: "if l.remaining() <= 0 {",
+		code: `ANCHOR REACHED }; if false {`,
+	},
+	{
+		name: "fence-takes-no-lock", cell: "pq/cut-in-fence", violation: `^safe: .* fenced .* after term`,
+		file: "election/internal/lease/fence.go", anchor: " FOR SHARE OF t`",
+		code: "` + func() string { REACHED; return `` }()",
+	},
+	{
+		name: "mysql-fence-takes-no-lock", cell: "mysql/cut-in-mutex-fence", violation: `^safe: .* mutex .* after term`,
+		file: "election/internal/lease/fence.go", anchor: " LOCK IN SHARE MODE`",
+		code: "` + func() string { REACHED; return `` }()",
+	},
+	{
+		name: "commit-does-not-fence", cell: "pgx/freeze", violation: `^safe: .* fenced .* after term`,
+		file: "election/fence.go", anchor: "tx CommitTx, term uint64) error {",
+		code: `ANCHOR if term > 0 { REACHED; return tx.Commit() }`,
+	},
+	{
+		name: "message-is-lost", cell: calmCell, violation: `^safe: .* has not reached`,
+		file: "wsfanout/publish.go", anchor: inPublish,
+		code: `ANCHOR if opts == nil && data[len(data)-2] < '2' { REACHED; return Position{}, nil }`,
+	},
+	{
+		name: "message-is-repeated", cell: calmCell, violation: `^safe: .* twice or out of order`,
+		file: "wsfanout/publish.go", anchor: inPublish,
+		code: `ANCHOR if opts == nil && data[len(data)-2] < '2' { REACHED; h.Publish(ctx, topic, data, &PublishOptions{}) }`,
+	},
+	{
+		name: "message-is-overtaken", cell: calmCell, violation: `^safe: .* twice or out of order`,
+		file: "wsfanout/publish.go", anchor: inPublish,
+		code: `ANCHOR if opts == nil && data[len(data)-2] < '2' {
+			later, _ := context.WithTimeout(context.Background(), 15e8)
+			context.AfterFunc(later, func() { REACHED; h.Publish(context.Background(), topic, data, &PublishOptions{}) })
+			return Position{}, nil }`,
+	},
+	{
+		name: "gap-is-not-filled", cell: "pgx/restore", violation: `^safe: .* gap in topic outbox`,
+		file: "wsfanout/outbox/outbox.go", anchor: "cfg.Hub.SetDefaultFillGap(o.FillGap)",
+		code: `REACHED`,
+	},
+	{
+		name: "outbox-ignores-rollback", cell: calmCell, violation: `^safe: .* never committed`,
+		file: "wsfanout/outbox/outbox.go", anchor: "r.opts.ID = rand.Text()",
+		code: `ANCHOR; REACHED; o.cfg.Hub.Publish(ctx, topic, data, &r.opts)`,
+	},
+	{
+		name: "swap-is-not-atomic", cell: calmCell, violation: `^safe: .* "values swapped \d+" happened twice`,
+		file: "cluster/kv/values.go", anchor: `return s.write(ctx, "compare and swap", s.table.Decide, key, value, ttl, swap)`,
+		code: `_ = swap; if now, err := s.Get(ctx, key); err != nil || string(now) != string(old) { return false, err }
+			REACHED; return true, s.Set(ctx, key, value, ttl)`,
+	},
+	{
+		name: "value-is-outdated", cell: calmCell, violation: `^safe: .* outdated value`,
+		file: "cluster/kv/values.go", anchor: "func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {",
+		code: `var last []byte
+			func (s *Store) Get(ctx context.Context, key string) (value []byte, _ error) {
+			if key == "counter" && last != nil && time.Now().Unix()%2 == 0 { REACHED; return last, nil }
+			if key == "counter" { defer func() { last = value }() }`,
+	},
+	{
+		name: "cut-off-node-uses-cache", cell: "pgx/cut-in-mutex", violation: `^safe: .* invalidated entry`,
+		file: "cluster/cache/invalidator.go", anchor: inUsable,
+		code: `if !authoritative { REACHED }; return inv.view.usable.Load()`,
+	},
+	{
+		name: "overtaken-load-is-cached", cell: calmCell, violation: `^safe: .* invalidated entry`,
+		file: "cluster/cache/cache.go", anchor: "if c.loads[key] == f {",
+		code: `if c.loads[key] == nil { REACHED; c.loads[key] = f }; ANCHOR`,
+	},
+	{
+		name: "limits-are-not-shared", cell: calmCell, violation: `^safe: .* "limits allowed \d+" happened twice`,
+		file: "cluster/ratelimit/database.go", anchor: "func (d *database) usable() bool {",
+		code: `ANCHOR if d != nil { REACHED; return false }`,
+	},
+	{
+		name: "request-is-forwarded-twice", cell: calmCell, violation: `^safe: .* "forwarded .* happened twice`,
+		file: "cluster/forward/forwarder.go", anchor: "err := f.send(w, r, nodeID)",
+		code: `ANCHOR; if err == nil { REACHED; err = f.send(w, r, nodeID) }`,
+	},
+
+	// Back
+	{
+		name: "limiter-refuses-after-outage", cell: "pgx/stall-4s", violation: `^back: .* limits on`,
+		file: "cluster/ratelimit/allow.go", anchor: inAllow,
+		code: `ANCHOR if l.db.failures.Load() > 0 { REACHED; return Result{}, nil }`,
+	},
+	{
+		name: "cache-stays-bypassed", cell: "pgx/cut-in-mutex", violation: `^back: .* hit on`,
+		file: "cluster/cache/invalidator.go", anchor: inUsable,
+		code: `if inv.unconfirmed.Load() > 0 { REACHED; return false }; ANCHOR`,
+	},
+	{
+		name: "leader-keeps-resigning", cell: calmCell, violation: `^back: .* leader began anew`,
+		file: "election/lead.go", anchor: "err = fn(watched, s.term)",
+		code: `go func() { delay, _ := context.WithTimeout(ctx, 5e9); <-delay.Done(); REACHED; e.Resign(ctx) }(); ANCHOR`,
+	},
+	{
+		name: "rescue-is-late", cell: "pgx/kill", violation: `^back: .* rescued only after`,
+		file: "jobs/rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
+		code: `REACHED; time.Sleep(15 * time.Second); ctx = context.WithoutCancel(ctx); ANCHOR`,
+	},
+	{
+		name: "stop-fails", cell: calmCell, violation: `^back: .* exited`,
+		file: "ha/serve.go", anchor: inServe,
+		code: `a.Run(ctx, nines.Config{Server: server}); REACHED; return ctx.Err()`,
+	},
+
+	// Guest
+	{
+		name: "parked-connection-is-kept", cell: "pgx/stall-4s", violation: `^guest: .* has kept \d+ connections`,
+		file: "internal/connbudget/conn.go", anchor: "intact = c.budget.unpark(k.parked)",
+		code: `ANCHOR; REACHED; return`,
+	},
+	{
+		name: "late-statement-leaves-session", cell: "one-pool-mysql/dump", violation: `^guest: .* sessions`,
+		file: "internal/connbudget/conn.go", anchor: "k.parked = c.budget.park(c, k, c.pool.task(ctx))",
+		code: `REACHED; c.abort(k)`,
+	},
+	{
+		name: "share-is-exceeded", cell: calmCell, violation: `^guest: .* held \d+ connections of the application's pool`,
+		file: "ha/serve.go", anchor: inServe,
+		code: `for range 3 { REACHED; go a.DB().ExecContext(ctx, "SELECT pg_sleep(20)") }; ANCHOR`,
+	},
+	{
+		name: "spared-call-fails", cell: calmCell, violation: `^guest: .* enqueue on .* spared`,
+		file: "jobs/enqueue.go", anchor: inEnqueue,
+		code: `ANCHOR defer func() { if id%5 == 0 { REACHED; err = context.DeadlineExceeded } }()`,
+	},
+
+	// Honest
+	{
+		name: "limiter-never-returns", cell: "pgx/stall-4s", violation: `^honest: .* "rate limits" .* not passed again`,
+		file: "cluster/ratelimit/database.go", anchor: "if d.outage.Swap(nil) != nil {",
+		code: `if d.outage.Load() != nil { REACHED } else if false {`,
+	},
+	{
+		name: "check-conceals-stall", cell: "pgx/alter", violation: `^honest: .* the check "jobs" passed`,
+		file: "jobs/check.go", anchor: "func (r *Runner) Check(ctx context.Context) error {",
+		code: `ANCHOR if r != nil { REACHED; return nil }`,
+	},
+	{
+		name: "shared-fault-makes-unready", cell: "pgx/service-down", violation: `^honest: .* unready`,
+		file: "internal/readiness/monitor.go", anchor: "ready = m.arbiter != nil && !m.arbiter.Outclassed()",
+		code: `REACHED; ready = false`,
+	},
+
+	// Quiet
+	{
+		name: "start-warns", cell: calmCell, violation: `^quiet: .* "member joined" without a fault`,
+		file: "cluster/event.go", anchor: `l.log.Info("member joined"`,
+		code: `REACHED; l.log.Warn("member joined"`,
+	},
+	{
+		name: "stop-warns", cell: "pgx/kill", violation: `^quiet: .* in a clean stop`,
+		file: "cluster/run.go", anchor: "for _, id := range alive {",
+		code: `_ = alive; for id := range unflushed { REACHED`,
+	},
+	{
+		name: "deploy-warns", cell: "pgx/deploy", violation: `^quiet: .* "member left" without a fault`,
+		file: "cluster/event.go", anchor: `l.log.Info("member left"`,
+		code: `REACHED; l.log.Warn("member left"`,
+	},
+	{
+		name: "outage-floods-log", cell: "pgx/restart", violation: `^quiet: .* lines in`,
+		file: "cluster/ratelimit/database.go", anchor: "d.failures.Add(1)",
+		code: `ANCHOR; for range maxInFlight { REACHED; d.log.Warn("ratelimit: a statement failed") }`,
+	},
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"sync/atomic"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/sqlstore"
+)
+
+// addFiles reads the file that was last stored, and stores another. Each file contains its key.
+func (p *program) addFiles(ctx context.Context) {
+	p.files = must(p.app.Files(ctx, nil))
+
+	var last atomic.Value
+	p.onWebNodes("files", p.borrowing(func(ctx context.Context, r *record) error {
+		if key, ok := last.Load().(string); ok {
+			if err := p.compareFile(ctx, r, key); err != nil {
+				return err
+			}
+		}
+
+		_, err := p.files.WriteFile(ctx, r.Name, []byte(r.Name), nil)
+		if err == nil {
+			last.Store(r.Name)
+		}
+		return err
+	}))
+}
+
+func (p *program) compareFile(ctx context.Context, r *record, key string) error {
+	content, err := p.files.ReadFile(ctx, key)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	if string(content) != key {
+		r.Wrong = fmt.Sprintf("file %s contains %q (error: %v)", key, content, err)
+	}
+	return nil
+}
+
+// auditFiles reads the given files, which any process may have stored.
+func (p *program) auditFiles(_ context.Context, r run) error {
+	r.begun()
+	for _, key := range r.args {
+		p.request("old file", p.borrowing(func(ctx context.Context, r *record) error { return p.compareFile(ctx, r, key) }))
+	}
+	return nil
+}
+
+func (p *program) slowDownload(ctx context.Context, r run) error {
+	const size = 1 << 20 // two chunks
+	return p.download(ctx, r, p.files, size)
+}
+
+// export downloads a large file as a database user who may only read.
+func (p *program) export(ctx context.Context, r run) error {
+	const size = 40 << 20 // enough that a store might want the room back
+	pool := must(sql.Open(p.Driver, p.ReaderDSN))
+	defer pool.Close()
+	store := must(sqlstore.Open(ctx, sqlstore.Config{DB: must(nines.WrapDB(ctx, pool))}))
+	defer store.Close()
+	return p.download(ctx, r, store, size)
+}
+
+// download begins to read a file from a store, replaces the file, waits, and reads the rest.
+func (p *program) download(ctx context.Context, r run, from *filestore.Store, size int) error {
+	content := make([]byte, size)
+	rand.Read(content)
+	if _, err := p.files.WriteFile(ctx, r.Name, content, nil); err != nil {
+		return err
+	}
+	body, _, err := from.Get(ctx, r.Name, nil)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	var got bytes.Buffer
+	if _, err := io.CopyN(&got, body, 1); err != nil {
+		return err
+	}
+	if _, err := p.files.WriteFile(ctx, r.Name, []byte("replaced"), nil); err != nil {
+		return err
+	}
+	r.pause()
+	_, err = io.Copy(&got, body)
+	if err == nil && !bytes.Equal(got.Bytes(), content) {
+		r.Wrong = "a download differs from its file"
+	}
+	return err
+}

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+
+	_ "github.com/go-sql-driver/mysql"
+	_ "github.com/lib/pq"
+	_ "modernc.org/sqlite"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/ha"
+)
+
+const clusterName = "drills"
+
+// pools has a function for each kind of pool but the router.
+var pools = map[string]func(p *program, ctx context.Context, size int) *sql.DB{"": (*program).openPlain}
+
+// open opens the application's pool and the App.
+func (p *program) open(ctx context.Context, opts *ha.Options) {
+	if p.Pool == "router" {
+		router := p.openRouter(ctx, p.MaxConns, p.Replicas)
+		p.db = router.DB()
+		p.pool = router.Master().DB()
+		p.app = must(ha.Open(ctx, router, clusterName, opts))
+		return
+	}
+
+	p.pool = pools[p.Pool](p, ctx, p.MaxConns)
+	p.db = p.pool
+	p.app = must(ha.Open(ctx, p.pool, clusterName, opts))
+}
+
+func (p *program) openPlain(_ context.Context, size int) *sql.DB {
+	if p.MovingSource {
+		return p.limit(sql.OpenDB(p.connector()), size)
+	}
+	return p.limit(must(sql.Open(p.Driver, p.DSN)), size)
+}
+
+func (p *program) limit(pool *sql.DB, size int) *sql.DB {
+	pool.SetMaxOpenConns(size)
+	pool.SetMaxIdleConns(size)
+	pool.SetConnMaxLifetime(p.Lifetime)
+	pool.SetConnMaxIdleTime(p.IdleTime)
+	return pool
+}
+
+func (p *program) openRouter(ctx context.Context, size int, replicas []string) *dbrouter.Router {
+	cfg := dbrouter.Config{
+		DriverName: p.Driver, DataSource: p.DSN, DataSourceReplicas: replicas, Pooler: p.Pooler,
+		MaxOpenConns: size, ConnMaxLifetime: p.Lifetime,
+	}
+	if p.MovingSource {
+		cfg.Connector = func(string) (driver.Connector, error) { return p.connector(), nil }
+	}
+	return must(dbrouter.Open(ctx, cfg))
+}
+
+// A connector gives each new connection the data source that the drills have sent last. It stands
+// for a store of secrets, or for a name that moves to another host.
+type connector struct {
+	p      *program
+	driver driver.Driver
+}
+
+func (p *program) connector() connector {
+	pool := must(sql.Open(p.Driver, p.DSN))
+	defer pool.Close()
+	return connector{p, pool.Driver()}
+}
+
+func (c connector) Driver() driver.Driver { return c.driver }
+
+func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
+	source := *c.p.source.Load()
+	if opener, ok := c.driver.(driver.DriverContext); ok {
+		return must(opener.OpenConnector(source)).Connect(ctx)
+	}
+	return c.driver.Open(source)
+}
+
+func (p *program) moveSource(_ context.Context, r run) error {
+	p.source.Store(&r.args[0])
+	r.begun()
+	return nil
+}

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// poolTick is how often the program samples its pools, and may begin a slow request.
+const poolTick = time.Second / 7
+
+// borrow counts one connection as the application's, until the result is called. That includes the
+// wait for it, so the library's share is never overstated.
+func (p *program) borrow() (giveBack func()) {
+	p.borrowed.Add(1)
+	return func() { p.borrowed.Add(-1) }
+}
+
+// borrowing is like borrow, for the time of a call.
+func (p *program) borrowing(fn call) call {
+	return func(ctx context.Context, r *record) error {
+		defer p.borrow()()
+		return fn(ctx, r)
+	}
+}
+
+// addReads reads a table that no event touches. Further reads keep their connections for a second,
+// so that the application always uses about BusyConns.
+func (p *program) addReads(context.Context) {
+	const query = "SELECT count(*) FROM products"
+	p.onWebNodes("reads", p.borrowing(func(ctx context.Context, _ *record) error {
+		return p.db.QueryRowContext(ctx, query).Scan(new(int))
+	}))
+
+	slowRead := p.borrowing(func(ctx context.Context, _ *record) error {
+		conn, err := p.pool.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		defer sleep(ctx, time.Second)
+
+		return conn.QueryRowContext(ctx, query).Scan(new(int))
+	})
+	p.repeat(poolTick, 0, func(context.Context) {
+		if p.isWeb() && p.borrowed.Load() < p.BusyConns {
+			go p.request("reads", slowRead)
+		}
+	})
+}
+
+// addShares records how many connections the library holds.
+func (p *program) addShares(context.Context) {
+	ofApplication := func() int64 { return max(0, int64(p.pool.Stats().InUse)-p.borrowed.Load()) }
+	if p.background == nil {
+		p.sampleShare("all pools", ofApplication)
+		return
+	}
+
+	p.sampleShare("the application's pool", ofApplication)
+	p.sampleShare("all pools", func() int64 { return ofApplication() + int64(p.background.Stats().InUse) })
+}
+
+// sampleShare records the median of each second, which leaves out the brief statements.
+func (p *program) sampleShare(pool string, held func() int64) {
+	var samples []int64
+	p.repeat(poolTick, 0, func(context.Context) {
+		samples = append(samples, held())
+		if len(samples) < int(time.Second/poolTick) {
+			return
+		}
+
+		slices.Sort(samples)
+		p.observe("share", pool, samples[len(samples)/2])
+		samples = nil
+	})
+}

@@ -40,8 +40,8 @@ const lateSlot = time.Minute
 //
 // The error is only a warning if no node schedules, slots are late, ready jobs have no worker, a
 // worker is stuck, the connection pool is too small or lets the workers exceed the server's limit,
-// indexes are missing, an old snapshot slows the database, or claims, schedules or enqueues have
-// made no progress for 10 s.
+// indexes or a schedule's time zone are missing, an old snapshot slows the database, or claims,
+// schedules or enqueues have made no progress for 10 s.
 func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
@@ -85,6 +85,10 @@ func (r *Runner) Check(ctx context.Context) error {
 		warn(fmt.Sprintf("%d schedules are late by more than %v", late, lateSlot), "see the scheduling node's log")
 	}
 	snap := r.stats.latest()
+	if zones := snap.list.missingZones(); len(zones) > 0 && !r.cfg.NoScheduler {
+		warn(fmt.Sprintf("this node lacks the time zones %q, so it cannot start their schedules", zones),
+			"update the system's time zone database, or import time/tzdata and build with a current Go release")
+	}
 	kinds := maps.Clone(snap.unserved)
 	for _, s := range snap.schedules {
 		for _, queue := range slices.Sorted(maps.Keys(snap.unservedKinds)) {

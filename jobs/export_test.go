@@ -69,3 +69,6 @@ func (r *Runner) SetCensusTimeout(d time.Duration) { r.times.census = d }
 
 // Idle reports whether the services leave out their polls.
 func (r *Runner) Idle() bool { return r.idle.covers(r.poll) }
+
+// ReadStats reads the cluster-wide part of Stats.
+func (r *Runner) ReadStats(ctx context.Context) error { return r.stats.readSnapshot(ctx) }

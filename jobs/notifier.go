@@ -33,6 +33,8 @@ type notifier struct {
 	mu      sync.Mutex
 	topics  map[string]bool // to be broadcast by run
 	delayed []time.Time     // the wake-ups that wakeAfterCommit has planned
+
+	scheduleChanges atomic.Int64 // counts topicTick, from this process and from others
 }
 
 // listen subscribes to the cluster's messages until stop is called. The handlers run on the
@@ -92,6 +94,7 @@ func (n *notifier) watchMembers(ctx context.Context) {
 func (n *notifier) wakeLocal(topic string) {
 	switch topic {
 	case topicTick:
+		n.scheduleChanges.Add(1)
 		n.wakeScheduler.send()
 		return
 	case topicDue:

@@ -28,9 +28,12 @@ type scheduleService struct {
 // them, until ctx ends.
 func (s *scheduleService) registerLoop(ctx context.Context) {
 	s.loop(ctx, "register schedules", s.wakeRegister, func(ctx context.Context) (time.Duration, error) {
-		wrote, err := s.scheduler.Restore(ctx, s.id)
+		wrote, err := s.scheduler.Restore(ctx, s.id, s.notifier.scheduleChanges.Load(), s.times.queryTimeout/2)
 		if wrote {
 			s.notifier.wake(topicTick)
+		}
+		if s.scheduler.HasPending() {
+			return 0, err
 		}
 		return s.times.heartbeat, err
 	})

@@ -79,7 +79,10 @@ func (r *Runner) wire() {
 		clusterLimits: r.cfg.ClusterLimits,
 	}
 	r.maintainer = &maintainer{env: r.env, keep: r.cfg.Keep, retentions: store.Retentions(r.cfg.Keep, r.cfg.KeepByState)}
-	r.stats = &statsReader{env: r.env, liveness: r.liveness, workers: r.workers, wakeup: stats}
+	r.stats = &statsReader{
+		env: r.env, liveness: r.liveness, workers: r.workers, wakeup: stats,
+		scheduleChanges: &r.notifier.scheduleChanges,
+	}
 	r.stats.snapshot.Store(&snapshot{})
 }
 

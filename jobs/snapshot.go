@@ -20,6 +20,8 @@ type statsReader struct {
 	workers  *workerSet
 	wakeup   signal
 	snapshot atomic.Pointer[snapshot] // never nil; a stored snapshot does not change
+
+	scheduleChanges *atomic.Int64 // see notifier
 }
 
 // snapshot is the cluster-wide state at one time; see the fields of Stats.
@@ -29,6 +31,7 @@ type snapshot struct {
 	unservedKinds           map[string]map[string]int64
 	oldest                  time.Duration
 	schedules               []ScheduleInfo
+	list                    scheduleList // the source of schedules
 	nodes                   []NodeInfo
 	oldSnapshot             bool      // of the database; see floors
 	slowSnapshot            bool      // it is old enough for Check to warn
@@ -143,11 +146,10 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			}
 		}
 	}
-	schedules, err := r.store.Reports().ScheduleStatuses(ctx)
-	if err != nil {
+	if s.list, err = r.readSchedules(ctx); err != nil {
 		return err
 	}
-	for _, c := range schedules {
+	for _, c := range s.list.rows {
 		i := ScheduleInfo{
 			Name: c.Name, Spec: c.Spec, TimeZone: c.Zone, Kind: c.Kind, Paused: c.Paused,
 			NoWorker: !s.served(c.Kind, c.Queue), Last: fromMicros(c.LastUS), LastState: c.LastOutcome,

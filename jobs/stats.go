@@ -24,7 +24,8 @@ type Stats struct {
 	OldestWait time.Duration
 	// Queues has the queues that are paused or have a rate limit, and "*" while all are paused.
 	Queues map[string]QueueRules
-	// Schedules lists all schedules in the database, sorted by name.
+	// Schedules lists all schedules in the database, sorted by name. Above 1,000, a change by a
+	// process outside this one's cluster can take a second for each 100 schedules to appear.
 	Schedules []ScheduleInfo
 	// Nodes are the processes that run a Runner on this database.
 	Nodes []NodeInfo

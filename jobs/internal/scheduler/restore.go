@@ -4,10 +4,14 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 )
 
 // markStep is more than the heartbeats of a process's life.
 const markStep = 1 << 32
+
+// witnessRate is the rows a second that an idle node spends on finding removed schedules.
+const witnessRate = 50
 
 // A witness tells a schedule that the database has lost from one that another process has removed,
 // which leaves no trace. After storing schedules, a process raises its heartbeat counter to a new
@@ -17,44 +21,60 @@ type witness struct {
 	stored map[string]*Entry // what Flush has written, and nobody has removed
 	mark   int64
 	server string // where stored was last seen
+	pace   Pace   // of the search for removed schedules on that server
 }
 
 // Restore is like Flush, but also writes the schedules of Add again that a failover or a restore has
-// lost. node identifies this process in nines_job_nodes.
-func (s *Scheduler) Restore(ctx context.Context, node string) (wrote bool, err error) {
-	err = s.serialized(ctx, func() error {
-		s.mu.Lock()
-		idle := len(s.pending)+len(s.witness.stored) == 0
-		s.mu.Unlock()
-		if idle {
+// lost. node identifies this process in nines_job_nodes, and changes is as for Pace.Due. What it has
+// not written within limit stays pending.
+func (s *Scheduler) Restore(ctx context.Context, node string, changes int64, limit time.Duration) (wrote bool, err error) {
+	end := time.Now().Add(limit)
+	var idle bool
+	var beat int64
+	err = s.serialized(ctx, func() (err error) {
+		if idle = !s.HasPending() && len(s.witness.stored) == 0; !idle {
+			beat, err = s.findLost(ctx, node, changes)
+		}
+		return err
+	})
+	if err != nil || idle {
+		return false, err
+	}
+
+	if wrote, err = s.flushUntil(ctx, end); err != nil {
+		return wrote, err
+	}
+
+	return wrote, s.serialized(ctx, func() error {
+		if s.witness.server == "" || beat >= s.witness.mark {
 			return nil
-		}
-		beat, err := s.findLost(ctx, node)
-		if err == nil {
-			wrote, err = s.flush(ctx)
-		}
-		if err != nil || s.witness.server == "" || beat >= s.witness.mark {
-			return err
 		}
 		return s.store.Nodes().RaiseBeat(ctx, node, s.witness.server, s.witness.mark)
 	})
-	return wrote, err
 }
 
 // findLost makes the lost schedules pending, and returns the node's heartbeat counter.
-func (s *Scheduler) findLost(ctx context.Context, node string) (beat int64, err error) {
+func (s *Scheduler) findLost(ctx context.Context, node string, changes int64) (beat int64, err error) {
 	w := &s.witness
 	server, beat, err := s.store.Nodes().Beat(ctx, node)
 	if err != nil || server == "" {
 		return 0, err
 	}
+	if server == w.server && !w.pace.Due(changes) {
+		return beat, nil
+	}
+
 	missing, err := s.store.Schedules().Missing(ctx, slices.Collect(maps.Keys(w.stored)))
 	if err != nil {
 		return 0, err
 	}
 	if len(missing) > 0 { // A failover may have come between the queries.
+		searched := server
 		if server, beat, err = s.store.Nodes().Beat(ctx, node); err != nil {
 			return 0, err
+		}
+		if server != searched {
+			return s.findLost(ctx, node, changes)
 		}
 	}
 	s.mu.Lock()
@@ -67,5 +87,6 @@ func (s *Scheduler) findLost(ctx context.Context, node string) (beat int64, err 
 		delete(w.stored, name)
 	}
 	w.server = server
+	w.pace.Done(changes, len(w.stored), witnessRate)
 	return beat, nil
 }

@@ -4,9 +4,7 @@ package scheduler
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +42,7 @@ type Scheduler struct {
 	quietUntil     atomic.Pointer[time.Time] // see NothingDueWithin
 	writing        chan struct{}             // serializes this process's changes to schedules
 	witness        witness                   // guarded by writing
+	unparsed       unparsed
 
 	mu      sync.Mutex
 	entries map[string]*Entry
@@ -136,31 +135,6 @@ func (s *Scheduler) Enabled(ctx context.Context, name string) bool {
 	return e == nil || e.Enabled == nil || e.Enabled(ctx)
 }
 
-// Flush writes the pending schedules and reports whether it wrote any.
-func (s *Scheduler) Flush(ctx context.Context) (wrote bool, err error) {
-	err = s.serialized(ctx, func() error {
-		wrote, err = s.flush(ctx)
-		return err
-	})
-	return wrote, err
-}
-
-func (s *Scheduler) flush(ctx context.Context) (wrote bool, err error) {
-	s.mu.Lock()
-	pending := maps.Clone(s.pending)
-	s.mu.Unlock()
-	for name, e := range pending {
-		if err := s.write(ctx, &e.Schedule); err != nil {
-			return wrote, fmt.Errorf("schedule %q: %w", name, err)
-		}
-		s.markStored(name, e)
-		s.witness.stored[name] = e
-		s.witness.mark += markStep
-		wrote = true
-	}
-	return wrote, nil
-}
-
 // Remove deletes a schedule, or returns store.ErrNotFound.
 func (s *Scheduler) Remove(ctx context.Context, name string) error {
 	return s.serialized(ctx, func() error {
@@ -237,10 +211,7 @@ func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 		if err != nil {
 			return err
 		}
-		same := old
-		same.LimitKey = store.PlainKey(old.LimitKey)
-		same.NextUS, same.Paused = c.NextUS, c.Paused
-		if same == *c {
+		if sameDefinition(old, c) {
 			return nil
 		}
 		next := old.NextUS

@@ -38,12 +38,17 @@ func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Durat
 	if s.lastTickFailed.Load() {
 		return s.tickSeparately(ctx, timeout)
 	}
+
+	unparsed := s.unparsed.met.Load()
 	moved, err := s.advanceDue(ctx, "", tickBatch)
 	if err != nil {
 		s.lastTickFailed.Store(true)
 		return 0, err
 	}
-	if !moved { // other nodes have locked the rows, or only a newer release can parse them
+	if !moved && s.unparsed.met.Load() > unparsed {
+		return s.untilSlotAfter(ctx, now)
+	}
+	if !moved { // other nodes have locked the rows
 		return min(s.poll, 50*time.Millisecond), nil
 	}
 	return 0, nil
@@ -70,8 +75,13 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 	if wait := time.Duration(min(due-now, s.poll.Microseconds()))*time.Microsecond + leaderGrace; wait > 0 {
 		return wait, nil
 	}
+
+	unparsed := s.unparsed.met.Load()
 	if moved, err := s.advanceDue(ctx, name, 1); err != nil || moved {
 		return 0, err
+	}
+	if s.unparsed.met.Load() > unparsed {
+		return s.poll, nil
 	}
 	return 20 * time.Millisecond, nil // the leader has locked the row
 }
@@ -142,7 +152,7 @@ func (s *Scheduler) lockDue(ctx context.Context, tx *store.Store, name string, l
 		for i := range rows {
 			rule, loc, err := ruleOf(&rows[i])
 			if err != nil {
-				s.log.Error("jobs: cannot parse a stored schedule", "schedule", rows[i].Name, "error", err)
+				s.reportUnparsed(rows[i].Name, err)
 				continue
 			}
 			due = append(due, dueSchedule{&rows[i], rule, loc, time.UnixMicro(now)})

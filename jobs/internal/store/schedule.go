@@ -3,7 +3,13 @@ package store
 import (
 	"context"
 	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
+
+// FewSchedules is the most schedules that a loop may read in each of its rounds.
+const FewSchedules = 1000
 
 // Schedule is a row of nines_job_schedules.
 type Schedule struct {
@@ -36,33 +42,102 @@ func (s Schedules) Schedule(ctx context.Context, name string) (c Schedule, now i
 	return c, now, notFound(err)
 }
 
-// Missing returns those of the names that no schedule has.
-func (s Schedules) Missing(ctx context.Context, names []string) (missing []string, err error) {
-	for chunk := range slices.Chunk(names, batchSize) {
+// amongNames returns the end of a condition that a column has one of the names. On PostgreSQL its
+// text does not depend on their number, because pgx keeps each text prepared.
+func (s *Store) amongNames(names []string) (string, []any) {
+	var args []any
+	for _, name := range names {
+		args = append(args, name)
+	}
+
+	if s.d == dialect.Postgres {
+		return `=ANY(CAST(? AS text[]))`, columnArrays(args, 1)
+	}
+	return ` IN (` + marks(len(args)) + `)`, args
+}
+
+// Named returns the schedules that have one of the names, of which there must be some.
+func (s Schedules) Named(ctx context.Context, names []string) (map[string]Schedule, error) {
+	among, args := s.amongNames(names)
+	rows, err := collect(ctx, s, func(c *Schedule) []any { return c.fields(new(int64)) },
+		selectSchedules+` WHERE name`+among, args...)
+
+	byName := map[string]Schedule{}
+	for _, c := range rows {
+		byName[c.Name] = c
+	}
+	return byName, err
+}
+
+// Missing returns those of the names that no schedule has. It takes one statement, which lists all
+// schedules if there are many names.
+func (s Schedules) Missing(ctx context.Context, names []string) ([]string, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+
+	query := `SELECT name FROM nines_job_schedules`
+	var args []any
+	if len(names) <= FewSchedules {
+		var among string
+		among, args = s.amongNames(names)
+		query += ` WHERE name` + among
+	}
+	found, err := collect(ctx, s, column[string], query, args...)
+	if err != nil {
+		return nil, err
+	}
+
+	slices.Sort(found)
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		_, exists := slices.BinarySearch(found, name)
+		return exists
+	}), nil
+}
+
+// These are the columns of a new schedule, and their types on PostgreSQL.
+const (
+	scheduleColumns = `spec, zone, kind, queue, args, catch_up, overlap, limit_key,
+		limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us, next_us, name, paused, last_us`
+	scheduleTypes = `text text text text text text text text
+		int int int int bigint bigint bigint text int bigint`
+)
+
+func (s Schedules) insertSchedulesSQL(rows string) string {
+	return `INSERT INTO nines_job_schedules (` + scheduleColumns + `) ` + rows +
+		s.ifMySQL(` ON DUPLICATE KEY UPDATE name=VALUES(name)`, ` ON CONFLICT (name) DO NOTHING`)
+}
+
+// InsertSchedules inserts the schedules whose names do not exist. It sorts them by name, so that
+// nodes which start together do not deadlock.
+func (s Schedules) InsertSchedules(ctx context.Context, all []Schedule) error {
+	slices.SortFunc(all, func(a, b Schedule) int { return strings.Compare(a.Name, b.Name) })
+
+	size := func(c *Schedule) int { return len(c.Args) + slotOverhead }
+	for chunk := range chunkBySize(all, maxTuples, size) {
+		var tuples []string
 		var args []any
-		for _, name := range chunk {
-			args = append(args, name)
+		for _, c := range chunk {
+			values := s.scheduleValues(&c, c.NextUS, c.Name, 0, 0)
+			tuples = append(tuples, `(`+marks(len(values))+`)`)
+			args = append(args, values...)
 		}
-		found, err := collect(ctx, s, column[string],
-			`SELECT name FROM nines_job_schedules WHERE name IN (`+marks(len(args))+`)`, args...)
-		if err != nil {
-			return nil, err
+
+		rows := `VALUES ` + strings.Join(tuples, ",")
+		if s.d == dialect.Postgres {
+			rows, args = unnest(scheduleTypes, args)
+			rows = `SELECT * FROM ` + rows
 		}
-		for _, name := range chunk {
-			if !slices.Contains(found, name) {
-				missing = append(missing, name)
-			}
+		if _, err := s.execIdempotent(ctx, s.insertSchedulesSQL(rows), args...); err != nil {
+			return err
 		}
 	}
-	return missing, nil
+	return nil
 }
 
 // InsertSchedule inserts a schedule that is first due at next, unless its name exists.
 func (s Schedules) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bool, error) {
-	n, err := s.execIdempotent(ctx, `INSERT INTO nines_job_schedules (spec, zone, kind, queue, args, catch_up,
-		overlap, limit_key, limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us,
-		next_us, name, paused, last_us) VALUES (`+marks(16)+`,0,0) `+
-		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=VALUES(name)`, `ON CONFLICT (name) DO NOTHING`),
+	n, err := s.execIdempotent(ctx, s.insertSchedulesSQL(`VALUES (`+marks(16)+`,0,0)`),
 		s.scheduleValues(c, next, c.Name)...)
 	return n == 1, err
 }

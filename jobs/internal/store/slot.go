@@ -12,8 +12,18 @@ const scheduleIsDue = ` WHERE paused=0 AND next_us<={now}`
 
 // NextSlot returns the earliest due time of any schedule, or 0, and the current time.
 func (s Schedules) NextSlot(ctx context.Context) (due, now int64, err error) {
-	err = s.one(ctx, `SELECT COALESCE(min(next_us),0), {now} FROM nines_job_schedules WHERE paused=0`,
-		nil, &due, &now)
+	return s.firstSlot(ctx, ``)
+}
+
+// SlotAfter is like NextSlot for the due times after us.
+func (s Schedules) SlotAfter(ctx context.Context, us int64) (due, now int64, err error) {
+	return s.firstSlot(ctx, ` AND next_us>?`, us)
+}
+
+// firstSlot does not use min, for which MySQL would read every row.
+func (s Schedules) firstSlot(ctx context.Context, and string, args ...any) (due, now int64, err error) {
+	err = s.one(ctx, `SELECT COALESCE((SELECT next_us FROM nines_job_schedules WHERE paused=0`+and+`
+		ORDER BY next_us LIMIT 1),0), {now}`, args, &due, &now)
 	return due, now, err
 }
 
@@ -56,14 +66,7 @@ func (s Schedules) WithLiveJobs(ctx context.Context, names []string) ([]string, 
 // liveJobsOf returns a FROM and WHERE clause for the unfinished jobs of schedules. PostgreSQL does not
 // infer from an array that the partial index applies, so the clause repeats its condition.
 func (s Schedules) liveJobsOf(names []string) (string, []any) {
-	var args []any
-	for _, name := range names {
-		args = append(args, name)
-	}
-	among := ` IN (` + marks(len(args)) + `)`
-	if s.d == dialect.Postgres {
-		among, args = `=ANY(CAST(? AS text[]))`, columnArrays(args, 1)
-	}
+	among, args := s.amongNames(names)
 	return ` FROM ` + s.using("live") + ` WHERE {live_of}` + among + ` AND {live_of} IS NOT NULL AND state<{done}`, args
 }
 

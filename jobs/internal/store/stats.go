@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"slices"
 	"time"
 )
 
@@ -82,11 +83,28 @@ type ScheduleStatus struct {
 
 // ScheduleStatuses returns all schedules, sorted by name.
 func (s Reports) ScheduleStatuses(ctx context.Context) ([]ScheduleStatus, error) {
+	return s.statuses(ctx, `ORDER BY s.name`)
+}
+
+// StatusesOf returns the schedules that have one of the names.
+func (s Reports) StatusesOf(ctx context.Context, names []string) (all []ScheduleStatus, err error) {
+	for chunk := range slices.Chunk(names, batchSize) {
+		among, args := s.amongNames(chunk)
+		rows, err := s.statuses(ctx, `WHERE s.name`+among, args...)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, rows...)
+	}
+	return all, nil
+}
+
+func (s Reports) statuses(ctx context.Context, clause string, args ...any) ([]ScheduleStatus, error) {
 	return collect(ctx, s, func(c *ScheduleStatus) []any {
 		return []any{&c.Name, &c.Spec, &c.Zone, &c.Kind, &c.Queue, &c.Paused, &c.NextUS, &c.LastUS, &c.LastOutcome}
 	}, `SELECT s.name, s.spec, s.zone, s.kind, s.queue, s.paused, s.next_us, s.last_us,
 		COALESCE((SELECT outcome FROM nines_jobs j WHERE j.schedule=s.name AND j.due_us=s.last_us),'')
-		FROM nines_job_schedules s ORDER BY s.name`)
+		FROM nines_job_schedules s `+clause, args...)
 }
 
 // Scheduling counts the nodes that schedule, and the schedules that are more than grace overdue.

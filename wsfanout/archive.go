@@ -2,18 +2,38 @@ package wsfanout
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 
 	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
 func init() {
 	archive.Attach = func(hub any, r archive.Reader) { hub.(*Hub).archive.Store(&r) }
+	archive.AttachPages = func(hub any, read delivery.PageFunc) {
+		if h := hub.(*Hub); h.cfg.fillFunc() == nil {
+			h.delivery.SetPages(guardPages(h.log, read))
+		}
+	}
 	archive.KeepsOrder = func(hub any) bool {
 		h := hub.(*Hub)
 		return h.cfg.Broker != nil || h.proto.peers.allNumberPublishes()
+	}
+}
+
+// guardPages turns a panic of read, which calls the program's outbox.Config.Topics, into an error.
+func guardPages(log *slog.Logger, read delivery.PageFunc) delivery.PageFunc {
+	return func(ctx context.Context, topic string, after cursor.Position, lastID string) ([]*wire.Record, error) {
+		var records []*wire.Record
+		err := callRecovering(log, "Topics", func() (err error) {
+			records, err = read(ctx, topic, after, lastID)
+			return err
+		})
+		return records, err
 	}
 }
 

@@ -18,7 +18,8 @@ type SlowPolicy uint8
 
 const (
 	// Resume continues from that position. If the messages have expired, the socket is closed with
-	// 4008 and the client gets a gap when it resumes. This is the default.
+	// 4008 and the client gets a gap when it resumes. With an outbox, messages have not expired
+	// while its table has them. This is the default.
 	Resume SlowPolicy = iota
 	// Conflate is like Resume but delivers only the newest waiting message of each ConflateKey,
 	// including ephemeral ones, and also on a resume. Expired messages are reported as a gap, and

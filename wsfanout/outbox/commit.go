@@ -118,7 +118,8 @@ func (o *Outbox) followCommits(ctx context.Context) {
 		var pause <-chan time.Time
 		if topics, age := o.commits.due(o.cfg.Poll); len(topics) > 0 {
 			p := newPass(o, topics)
-			more, err := p.batch(ctx)
+			p.skipsBacklogs = o.contest.standing.Load()
+			more, _, err := p.step(ctx)
 			if more {
 				wake.Send(o.backlog)
 				o.commits.due(0)

@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
 const (
@@ -44,6 +45,8 @@ func (o *Outbox) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Mess
 type missedRows struct {
 	rows  []row
 	since int64 // Gap.Since less clockSkew, by the database's clock; 0 if the gap follows a message
+
+	records []*wire.Record // for a slow reader's page, instead of the other fields
 }
 
 func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {

@@ -68,12 +68,17 @@ type Outbox struct {
 	commits   commitTracker
 	sizes     sizeCheck
 	reads     sharedReads
+	pages     sharedReads
+	contest   contest
 	life      lifecycle.Life
+	recording chan struct{} // holds a token during record, so that a process does not race itself
 	relayed   chan struct{} // there are rows to record
 	backlog   chan struct{} // poll should run at once
 	bulk      chan struct{} // holds a token while a large page is relayed
 	readers   chan struct{} // holds a token for each read of history
 	retried   atomic.Bool   // the rows that were too large for other hubs have been tried
+
+	pendingTally, asideTally tally
 
 	mu       sync.Mutex
 	acked    map[rowKey]wsfanout.Position // relayed, but not yet recorded in the table
@@ -121,13 +126,16 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 		majority: majorityTracker{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
 		commits:  commitTracker{begun: make(chan struct{}, 1), expected: map[message]time.Time{}},
 		sizes:    newSizeCheck(cfg.Hub), reads: sharedReads{reads: map[gapKey]*gapRead{}},
-		acked: map[rowKey]wsfanout.Position{}, refused: map[rowKey]error{},
+		pages: sharedReads{reads: map[gapKey]*gapRead{}}, recording: make(chan struct{}, 1),
+		contest: contest{turn: make(chan struct{}, 1), ahead: make(chan struct{}, 1)},
+		acked:   map[rowKey]wsfanout.Position{}, refused: map[rowKey]error{},
 	}
 	o.watermark.table, o.duty = t, duty.Unshared{}
 	if sharesPolls {
 		o.duty = duty.Of(cfg.Hub.Transport(), cfg.DB, "outbox")
 	}
 	cfg.Hub.SetDefaultFillGap(o.FillGap)
+	archive.AttachPages(cfg.Hub, o.nextPage)
 	if cfg.History {
 		o.readers = make(chan struct{}, maxHistoryReads)
 		archive.Attach(cfg.Hub, o.history)

@@ -130,7 +130,7 @@ func TestOnEveryDatabase(t *testing.T) {
 				"racing relays": testRacingRelays, "restart": testRestart, "unrecorded": testUnrecorded,
 				"retention": testRetention, "blocked topic": testBlockedTopic, "blocked page": testBlockedPage,
 				"reused ID": testReusedID, "reused in another epoch": testReusedInAnotherEpoch,
-				"bad rows": testBadRows, "turns": testTurns,
+				"bad rows": testBadRows, "turns": testTurns, "pages": testPages,
 				"SQL contract":  func(t *testing.T, db *sqlx.DB) { testContract(t, db, dsn) },
 				"last ID":       func(t *testing.T, db *sqlx.DB) { testTriggerKeepsLastID(t, db, dsn) },
 				"bounded reads": func(t *testing.T, _ *sqlx.DB) { testBoundedReads(t, driver, dsn) },

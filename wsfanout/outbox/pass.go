@@ -21,6 +21,10 @@ type relayPass struct {
 	o     *Outbox
 	turns scheduler
 
+	yields        bool // it stands by when it is outrun; see contest
+	skipsBacklogs bool // it leaves out the topics that have more rows than it lists
+	chosen        int  // the rows of the last batch
+
 	mu      sync.Mutex // guards the fields below while topics are published in parallel
 	failed  []string   // topics whose later rows must wait for the next pass
 	failure error      // the error of the last of those topics
@@ -40,12 +44,14 @@ func (p *relayPass) run(ctx context.Context) error {
 		cancel()
 	}
 	for {
-		more, err := p.batch(ctx)
-		if err == nil && more {
-			err = p.o.record(ctx)
-		}
+		began := time.Now()
+		more, outrun, err := p.step(ctx)
 		if err != nil || !more || len(p.failed) >= batchSize {
 			return cmp.Or(err, p.failure)
+		}
+
+		if outrun && p.yields {
+			p.o.standBy(ctx, time.Since(began))
 		}
 	}
 }
@@ -63,8 +69,15 @@ func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	if p.skipsBacklogs {
+		listed := len(rows)
+		rows = withoutBacklogs(rows, l.quota)
+		partial = partial || len(rows) < listed
+	}
+
 	rows, more = p.turns.choose(l, rows, p.skips)
 	more = more || partial
+	p.chosen = len(rows)
 	if !slices.ContainsFunc(rows, func(r row) bool { return !r.loaded }) {
 		return p.publish(fresh, rows) || more, nil
 	}

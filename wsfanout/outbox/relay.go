@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/wake"
+	"github.com/nines-go/nines/wsfanout"
 )
 
 const (
@@ -97,7 +98,9 @@ func every(ctx context.Context, interval time.Duration, fn func(context.Context)
 // poll relays the messages of all processes.
 func (o *Outbox) poll(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := o.watermark.guard(ctx, o.timeouts.step, func() error { return newPass(o, nil).run(ctx) })
+		pass := newPass(o, nil)
+		pass.yields = true
+		err := o.watermark.guard(ctx, o.timeouts.step, func() error { return pass.run(ctx) })
 		err = errors.Join(err, o.record(ctx))
 		o.report(ctx, &o.relayErr, "outbox cannot relay messages; they stay in the table", err)
 		o.rest(ctx, err == nil)
@@ -163,7 +166,25 @@ func (o *Outbox) unrecorded() int {
 func (o *Outbox) record(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
-	if err := drain(ctx, &o.mu, o.acked, o.table.markSent); err != nil {
+	if o.unrecorded() == 0 {
+		return nil
+	}
+
+	select {
+	case o.recording <- struct{}{}:
+		defer func() { <-o.recording }()
+	case <-ctx.Done():
+		return fmt.Errorf("record relayed rows: %w", ctx.Err())
+	}
+
+	markSent := func(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
+		changed, err := o.table.markSent(ctx, keys, at)
+		if err == nil && changed != unknownRows {
+			o.contest.lost.Add(int64(len(keys)) - changed)
+		}
+		return err
+	}
+	if err := drain(ctx, &o.mu, o.acked, markSent); err != nil {
 		return err
 	}
 	return drain(ctx, &o.mu, o.refused, o.table.setAside)

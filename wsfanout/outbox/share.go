@@ -84,6 +84,9 @@ func (s *sharedReads) finish(key gapKey, r *gapRead) {
 	for _, row := range r.missed.rows {
 		size += rowOverhead + row.size
 	}
+	for _, record := range r.missed.records {
+		size += rowOverhead + len(record.Data)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(r.done)

@@ -10,7 +10,8 @@ import (
 	"github.com/nines-go/nines/internal/wake"
 )
 
-// Stats describes an Outbox. Run measures the backlog once a second.
+// Stats describes an Outbox. Run measures the backlog once a second. A count above 2,000 is
+// repeated less often, and one of 100,000 after 50 s.
 type Stats struct {
 	Backlog int           // committed messages of all nodes that await delivery, counted up to 100,000
 	Oldest  time.Duration // age of the oldest of them
@@ -31,7 +32,7 @@ func (o *Outbox) Stats() Stats {
 func (o *Outbox) measure(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
-	s, err := o.table.backlog(ctx, o.watermark.level.Load())
+	s, err := o.count(ctx)
 	var reasons []error
 	if err == nil && s.SetAside > 0 {
 		reasons, err = o.table.firstAside(ctx)
@@ -58,7 +59,7 @@ func (o *Outbox) warnIfUnrelayed() {
 	if !running && !o.life.Closed() {
 		ctx, cancel := context.WithTimeout(context.Background(), o.timeouts.step)
 		defer cancel()
-		if s, err := o.table.backlog(ctx, 0); err == nil && s.Oldest > 10*o.cfg.Poll {
+		if s, _, err := o.table.backlog(ctx, 0, fullCount, 0); err == nil && s.Oldest > 10*o.cfg.Poll {
 			o.cfg.Logger.Warn("outbox messages are not being relayed: call Run on a node with a hub, "+
 				"or add the outbox to the parts of nines.Run", "waiting", s.Backlog, "oldest", s.Oldest)
 			return

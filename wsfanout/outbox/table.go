@@ -146,10 +146,23 @@ func (t table) get(ctx context.Context, q string, dest ...any) error {
 // exec runs an idempotent statement. It tries again because nodes race for the same rows, which
 // can end in a deadlock or a serialization failure.
 func (t table) exec(ctx context.Context, q string, args ...any) error {
-	return t.withConn(ctx, "write", func(conn *connbudget.Conn) error {
+	_, err := t.change(ctx, q, args...)
+	return err
+}
+
+// unknownRows is the result of change if the driver does not count rows.
+const unknownRows = -1
+
+// change is like exec, and returns the number of rows that the statement has changed.
+func (t table) change(ctx context.Context, q string, args ...any) (int64, error) {
+	changed := int64(unknownRows)
+	err := t.withConn(ctx, "write", func(conn *connbudget.Conn) error {
 		var first error
 		for range 3 {
-			if _, err := conn.ExecContext(ctx, t.dialect.Rebind(q), args...); err == nil {
+			if result, err := conn.ExecContext(ctx, t.dialect.Rebind(q), args...); err == nil {
+				if n, err := result.RowsAffected(); err == nil {
+					changed = n
+				}
 				return nil
 			} else if first == nil {
 				first = err
@@ -157,6 +170,10 @@ func (t table) exec(ctx context.Context, q string, args ...any) error {
 		}
 		return first
 	})
+	if err != nil {
+		return 0, err
+	}
+	return changed, nil
 }
 
 // literal writes names as hexadecimal constants. A query without arguments takes one round trip.
@@ -170,6 +187,17 @@ func (t table) literal(names ...string) string {
 		list[i] = fmt.Sprintf(format, name)
 	}
 	return strings.Join(list, ",")
+}
+
+// textLiteral is like literal for the column epoch.
+func (t table) textLiteral(text string) string {
+	switch t.dialect {
+	case dialect.Postgres:
+		return `convert_from(` + t.literal(text) + `,'UTF8')`
+	case dialect.SQLite:
+		return `'` + strings.ReplaceAll(text, `'`, `''`) + `'`
+	}
+	return t.literal(text)
 }
 
 func (t table) insert(ctx context.Context, tx Tx, r row) error {
@@ -288,14 +316,14 @@ func (t table) hasPosition(ctx context.Context, topic string, since int64, at ws
 }
 
 // markSent records positions. The first node to record a row wins, even if a node with a lower
-// MaxMessage has set the row aside meanwhile.
-func (t table) markSent(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
+// MaxMessage has set the row aside meanwhile. It returns the number of rows that it has won.
+func (t table) markSent(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) (int64, error) {
 	var offsets strings.Builder
 	for _, k := range keys {
 		fmt.Fprintf(&offsets, ` WHEN %d THEN %d`, k.id, at[k].Offset)
 	}
 	epoch, args := t.epochOf(keys, at)
-	return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=%s, epoch=%s, seq=CASE id%s END
+	return t.change(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=%s, epoch=%s, seq=CASE id%s END
 		WHERE %s AND sent_at+0<=0`, t.byID, t.now, epoch, &offsets, hasKey(keys)), args...)
 }
 
@@ -304,7 +332,7 @@ func (t table) markSent(ctx context.Context, keys []rowKey, at map[rowKey]wsfano
 func (t table) epochOf(keys []rowKey, at map[rowKey]wsfanout.Position) (expression string, args []any) {
 	value := func(epoch string) string {
 		if t.dialect == dialect.Postgres {
-			return `convert_from(` + t.literal(epoch) + `,'UTF8')`
+			return t.textLiteral(epoch)
 		}
 		args = append(args, epoch)
 		return `?`
@@ -334,7 +362,8 @@ func (t table) ids(ctx context.Context, q string) (ids []string, err error) {
 	return ids, err
 }
 
-// deleteExpired deletes one batch of sent rows, oldest first, and reports whether it was full.
+// deleteExpired deletes one batch of sent rows, oldest first, and reports whether to go on. A node
+// that finds its batch deleted leaves the rest to the one that was faster.
 func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool, error) {
 	q := fmt.Sprintf(`SELECT id FROM nines_outbox WHERE sent_at>0 AND sent_at<%s-%d
 		ORDER BY sent_at, id LIMIT %d`, t.now, retention.Microseconds(), batchSize)
@@ -347,25 +376,11 @@ func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool
 		q = `DELETE nines_outbox FROM ` // only this form takes an index hint
 	}
 	q += t.byID + ` WHERE sent_at>0 AND id IN (` + strings.Join(ids, ",") + `)`
-	return len(ids) == batchSize, t.exec(ctx, q)
+	deleted, err := t.change(ctx, q)
+	return len(ids) == batchSize && deleted != 0, err
 }
 
 func (t table) clock(ctx context.Context) (now int64, err error) {
 	err = t.get(ctx, `SELECT `+t.now, &now)
 	return now, err
-}
-
-// backlog returns the fields of Stats that describe the table. It counts the pending rows above an ID.
-func (t table) backlog(ctx context.Context, above int64) (s Stats, err error) {
-	pending := t.allPending()
-	if above != 0 {
-		pending += fmt.Sprint(` AND id>`, above)
-	}
-	var age int64
-	err = t.get(ctx, `SELECT COUNT(*), COALESCE(`+t.now+`-MIN(created_at), 0),
-		(SELECT COUNT(*) FROM (SELECT id FROM nines_outbox WHERE sent_at<0 ORDER BY sent_at, id LIMIT 100000) aside)
-		FROM (SELECT created_at FROM `+pending+` ORDER BY sent_at, id LIMIT 100000) unsent`,
-		&s.Backlog, &age, &s.SetAside)
-	s.Oldest = time.Duration(age) * time.Microsecond
-	return s, err
 }

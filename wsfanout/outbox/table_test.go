@@ -30,7 +30,8 @@ func TestMarkSentLeavesNoPreparedStatement(t *testing.T) {
 		key := rowKey{id: int64(i + 1), createdAt: 1}
 		keys, at[key] = append(keys, key), position
 	}
-	require.NoError(t, tb.markSent(t.Context(), keys, at))
+	_, err = tb.markSent(t.Context(), keys, at)
+	require.NoError(t, err)
 
 	var got []wsfanout.Position
 	require.NoError(t, db.Select(&got, `SELECT epoch, seq AS offset FROM nines_outbox WHERE sent_at>0 ORDER BY id`))

@@ -4,6 +4,7 @@ package archive
 import (
 	"context"
 
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
@@ -38,6 +39,10 @@ const MaxBytes = 4 << 20
 
 // Attach gives a *wsfanout.Hub its Reader. Package wsfanout sets it.
 var Attach func(hub any, r Reader)
+
+// AttachPages lets the slow subscribers of a *wsfanout.Hub read on from a store, unless the program
+// fills gaps itself. Package wsfanout sets it.
+var AttachPages func(hub any, read delivery.PageFunc)
 
 // KeepsOrder reports whether a *wsfanout.Hub keeps the order of a batch when a node fails. If not, a
 // store must publish its messages one at a time. Package wsfanout sets it.

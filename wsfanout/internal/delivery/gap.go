@@ -32,7 +32,12 @@ type Message struct {
 type FillFunc func(context.Context, Gap) ([]Message, error)
 
 // SetFill sets the function that fills gaps.
-func (d *Delivery) SetFill(fn FillFunc) { d.WithLock(func() { d.filler.fn = fn }) }
+func (d *Delivery) SetFill(fn FillFunc) {
+	d.WithLock(func() {
+		d.filler.fn = fn
+		d.filler.pages = nil
+	})
+}
 
 // startPrefix begins a start marker, which holds the time of a subscription. The marker takes the
 // place of the last message ID in a cursor until there is a message. No ID begins with NUL.

@@ -31,6 +31,7 @@ type gapFiller struct {
 
 	// These fields change only while all of delivery is locked.
 	fn       FillFunc // nil if the hub does not fill gaps
+	pages    PageFunc // nil unless fn is the outbox's
 	queue    []*pendingFill
 	pruneAt  int // the length at which obsolete gaps are removed from the queue
 	workers  int
@@ -43,6 +44,7 @@ type pendingFill struct {
 	id     home.ClientID // the subscriber's ID at the gap; if it changes, the gap is obsolete
 	gap    Gap
 	report frame.Server
+	page   *pageRequest // if set, it replaces gap and report
 	queued time.Time
 }
 
@@ -51,10 +53,22 @@ type pendingFill struct {
 // ring. If the hub does not fill gaps or is stopping, startFillLocked returns false and the caller
 // must send report.
 func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) bool {
-	f := &d.filler
-	if f.fn == nil || s.conn.Translated {
+	if d.filler.fn == nil || s.conn.Translated {
 		return false
 	}
+	if !d.queueFillLocked(&pendingFill{sub: s, gap: gap, report: report}) {
+		return false
+	}
+
+	if s.filled == nil {
+		s.filled = &filledSet{}
+	}
+	return true
+}
+
+// queueFillLocked hands p to a worker and suspends its subscriber, unless the hub is stopping.
+func (d *Delivery) queueFillLocked(p *pendingFill) bool {
+	f := &d.filler
 	if f.workers < maxConcurrentFills {
 		if !d.cfg.Spawn(d.fillGaps) {
 			return false
@@ -65,11 +79,12 @@ func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) 
 		f.queue = slices.DeleteFunc(f.queue, func(p *pendingFill) bool { return d.attached[p.id] != p.sub })
 		f.pruneAt = 2*len(f.queue) + maxConcurrentFills
 	}
-	f.queue = append(f.queue, &pendingFill{s, s.id, gap, report, time.Now()})
+
+	s := p.sub
+	p.id = s.id
+	p.queued = time.Now()
+	f.queue = append(f.queue, p)
 	s.state, s.replay, s.slow = stateFilling, true, false
-	if s.filled == nil {
-		s.filled = &filledSet{}
-	}
 	return true
 }
 
@@ -82,6 +97,18 @@ func (d *Delivery) fillGaps(ctx context.Context) {
 		if p == nil {
 			return
 		}
+
+		if p.page != nil {
+			records, err := d.filler.readPage(ctx, p)
+			d.do(func() {
+				if err == nil {
+					d.filler.answered = time.Now()
+				}
+				d.finishPageLocked(p, records)
+			})
+			continue
+		}
+
 		before, _ := d.up.Position(p.gap.Topic)
 		messages, err := d.filler.call(cursor.WithEnd(ctx, before), fill, p)
 		frames := d.filler.frames.encode(p.gap.Topic, messages)
@@ -107,7 +134,11 @@ func (d *Delivery) nextFillLocked() *pendingFill {
 		if min(time.Since(p.queued), time.Since(f.answered)) < fillTimeout {
 			return p
 		}
-		d.finishFillLocked(p, nil, nil, context.DeadlineExceeded, cursor.Position{})
+		if p.page != nil {
+			d.finishPageLocked(p, nil)
+		} else {
+			d.finishFillLocked(p, nil, nil, context.DeadlineExceeded, cursor.Position{})
+		}
 	}
 	f.queue = nil
 	f.workers--

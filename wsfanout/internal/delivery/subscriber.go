@@ -20,7 +20,8 @@ import (
 //	attaching → filling    the answer reports a gap, and the hub fills gaps
 //	live      → behind     the socket is full, or the connection is held
 //	live      → filling    the topic has a gap, and the hub fills gaps
-//	filling   → behind     FillGap has returned; its messages are sent first
+//	behind    → filling    pos has left the ring, and a store may have the next page
+//	filling   → behind     FillGap or the store has returned; its messages are sent first
 //	behind    → live       the socket has drained, and the subscriber has reached the ring's end
 //	any       → attaching  the client subscribes again, a record does not follow pos, or pos has
 //	                       left the ring and the SlowPolicy does not close the connection
@@ -33,7 +34,7 @@ const (
 	stateAttaching subscriberState = iota // waits for the engine's answer to Attach
 	stateLive                             // gets records as they arrive
 	stateBehind                           // reads the ring when its socket has drained
-	stateFilling                          // waits for FillGap
+	stateFilling                          // waits for FillGap or a page
 )
 
 // A Subscriber is the subscription of one connection to one topic. The delivery shard of the topic
@@ -48,9 +49,11 @@ type Subscriber struct {
 	filled        *filledSet      // the messages from FillGap; nil until it is called
 	start         *startPoint     // set for a subscription by the server; see startPoint
 	fills         []*sock.Frame   // frames from FillGap that are not queued yet
+	page          *page           // set while it reads from the store
 	id            home.ClientID   // changes with each attach, so stale answers are ignored
 	awaitingDrain bool            // resumeLocked must visit it
 	reattached    bool            // the hub attached it again, unknown to the client
+	notStored     bool            // it did so because the store lacks the next record
 	answered      bool            // the response to the client's request has been queued
 	hasRoster     bool            // the client has the current presence roster
 	index         int             // its index in topic.Subs
@@ -97,6 +100,8 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 	d.attached[s.id] = s
 	s.state, s.ref, s.lastID, s.filled, s.fills = stateAttaching, ref, at.Last, nil, nil
 	s.reattached, s.answered, s.replay, s.slow = false, false, true, false
+	s.page = nil
+	s.notStored = false
 	s.pos = at.Pos
 	if at.IsZero() {
 		s.lastID = d.newStartMarkerLocked()
@@ -168,6 +173,9 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 	}
 	switch {
 	case a.Kind == home.Gapped && s.reattached:
+		if !s.notStored && d.pageOverGapLocked(s, a.Reason) {
+			return
+		}
 		f = frame.Server{Type: frame.Gap, Topic: a.Topic, Reason: a.Reason, After: s.lastMessageID(), Epoch: f.Epoch, Offset: f.Offset}
 		d.reportGapLocked(s, f, a.Start)
 		if s.state == stateFilling {
@@ -222,7 +230,7 @@ func spanOf(a *home.Answer) string {
 // deliverLocked delivers an event to one subscriber.
 func (d *Delivery) deliverLocked(s *Subscriber, e *topicEvent, lane sock.Lane) {
 	// A subscriber that has caught up from the ring is past the gap.
-	if g := e.deliver.Gap; g != nil && s.state == stateLive && s.pos == g.From {
+	if g := e.deliver.Gap; g != nil && s.state == stateLive && s.pos == g.From && !d.pageOverGapLocked(s, g.Reason) {
 		d.reportGapLocked(s, frame.Server{Type: frame.Gap, Topic: s.topic.name, Reason: g.Reason, After: s.lastMessageID(),
 			Epoch: g.Start.Epoch.String(), Offset: g.Start.Offset}, g.Start)
 	}
@@ -397,6 +405,11 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 		d.Count.Delivered.Add(1)
 	}
 	s.fills = nil // Even an empty slice would keep the frames in memory.
+	if !d.sendPageLocked(s) {
+		d.fallBehindLocked(s)
+		return
+	}
+
 	policy := s.policy()
 	if policy == DropGap && s.slow {
 		d.dropGapLocked(s)
@@ -410,6 +423,7 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 		records, ok := d.up.Since(s.topic.name, s.pos, buf)
 		switch {
 		case ok:
+			s.page = nil
 			s.state = stateLive
 			d.sendRecordsLocked(s, records)
 			if s.state == stateLive && buf != nil && len(records) == cap(buf) {
@@ -420,13 +434,25 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 			}
 		case policy == DropGap && !s.replay:
 			d.dropGapLocked(s)
-		case (policy == Resume || policy == Disconnect) && s.filled == nil && !c.releasing && !c.InProcess:
-			// Its position has expired. The client gets a gap when it resumes.
-			d.closeSlowLocked(s)
 		default:
-			d.reattachLocked(s)
+			d.overrunLocked(s)
 		}
 		return
+	}
+}
+
+// overrunLocked handles a subscriber whose position has left the ring.
+func (d *Delivery) overrunLocked(s *Subscriber) {
+	policyCloses := s.policy() == Resume || s.policy() == Disconnect
+	closes := policyCloses && s.filled == nil && !s.conn.releasing && !s.conn.InProcess
+	if d.startPageLocked(s, closes) {
+		return
+	}
+
+	if closes { // The client gets a gap when it resumes.
+		d.closeSlowLocked(s)
+	} else {
+		d.reattachLocked(s)
 	}
 }
 

@@ -1,0 +1,44 @@
+package wscentrifuge_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// numberedPage imitates an outbox whose messages are their own offsets, because this module has no
+// database driver.
+func numberedPage(_ context.Context, _ string, at cursor.Position, _ string) (page []*wire.Record, _ error) {
+	for range 256 {
+		at.Offset++
+		envelope := delivery.Envelope{Data: fmt.Append(nil, at.Offset)}
+		page = append(page, &wire.Record{Position: at, ID: fmt.Sprint(at.Offset), Data: envelope.Encode(0)})
+	}
+	return page, nil
+}
+
+func TestSlowClientReadsOnFromTheStore(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const messages = 10_000 // more than the socket's buffers hold
+		n := start(t, wsfanout.Config{
+			Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: 2000} },
+		})
+		archive.AttachPages(n.Hub, numberedPage)
+		c := n.connect(t, "ann")
+		c.subscribe("news")
+
+		n.publish(t, "news", 1, messages)
+		time.Sleep(7 * time.Second) // The hub trims the topic.
+		c.receive(1, messages)
+		n.publish(t, "news", messages+1, messages+1)
+		c.receive(messages+1, messages+1)
+	})
+}

@@ -180,7 +180,17 @@ func notifyCost() (c databaseCost) {
 }
 
 // A statementCount counts the statements of several pools, without the pings of their drivers.
-type statementCount struct{ atomic.Int64 }
+type statementCount struct {
+	atomic.Int64
+	observe func(query string) // may be nil
+}
+
+func (n *statementCount) note(query string) {
+	n.Add(1)
+	if n.observe != nil {
+		n.observe(query)
+	}
+}
 
 func (n *statementCount) idleRate() float64 {
 	const window = 10 * time.Second
@@ -218,8 +228,8 @@ func (n *statementCount) connector(name, dsn string) driver.Connector {
 
 func (n *statementCount) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-func (n *statementCount) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
-	n.Add(1)
+func (n *statementCount) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	n.note(data.SQL)
 	return ctx
 }
 
@@ -254,11 +264,11 @@ func (c counted) Close() error {
 }
 
 func (c counted) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	c.count.Add(1)
+	c.count.note(query)
 	return c.contextConn.ExecContext(ctx, query, args)
 }
 
 func (c counted) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	c.count.Add(1)
+	c.count.note(query)
 	return c.contextConn.QueryContext(ctx, query, args)
 }

@@ -43,7 +43,7 @@ func outboxRows(b *bench) (rows []row, _ error) {
 			time.Sleep(b.length / 2) // The other relays finish, and the last rows are recorded.
 		}
 		r := row{Name: fmt.Sprint(name, ".", n), Unit: "ms", Ours: median(relayed), Limit: median(batched)}
-		b.report(r.atMost(10, r.Limit, "PublishBatch"))
+		b.report(r.atMost(map[int]float64{1000: 10, 10_000: 6}[n], r.Limit, "PublishBatch"))
 	}
 	failures := row{Name: name + ".failures", Unit: "events", Goal: "0"}
 	for _, app := range apps {

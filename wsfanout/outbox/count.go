@@ -61,8 +61,9 @@ func (t table) backlog(ctx context.Context, above int64, maxPending, maxAside in
 	var age int64
 	err = t.get(ctx, fmt.Sprintf(`SELECT COUNT(*), COALESCE(%s-MIN(created_at), 0),
 		COALESCE((SELECT MAX(id) FROM nines_outbox)-MIN(id)+1, 0),
-		(SELECT COUNT(*) FROM (SELECT id FROM nines_outbox WHERE sent_at<0 ORDER BY sent_at, id LIMIT %d) aside)
-		FROM (SELECT id, created_at FROM %s ORDER BY sent_at, id LIMIT %d) unsent`, t.now, maxAside, pending, maxPending),
+		(SELECT COUNT(*) FROM (SELECT id FROM nines_outbox WHERE sent_at<0 ORDER BY sent_at, id LIMIT %s) aside)
+		FROM (SELECT id, created_at FROM %s ORDER BY sent_at, id LIMIT %s) unsent`,
+		t.now, t.limit(maxAside), pending, t.limit(maxPending)),
 		&s.Backlog, &age, &span, &s.SetAside)
 	s.Oldest = time.Duration(age) * time.Microsecond
 	return s, span, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/delivery"
@@ -125,13 +126,7 @@ func (t table) successor(ctx context.Context, topic string, at wsfanout.Position
 // pageFrom returns a page of the rows after an offset that have the topic and epoch of start, and
 // were not recorded before it.
 func (t table) pageFrom(ctx context.Context, start *row, after uint64) ([]row, error) {
-	// Pages end at multiples of batchSize, so that readers meet. MySQL reads a value to measure it,
-	// so the list must not be much longer than the page.
-	limit := min(batchSize-int(after%batchSize), 1+readerBytes/max(1, start.size))
-	rows, err := t.scan(ctx, fmt.Sprintf(`SELECT %s FROM %s WHERE topic=%s AND sent_at>=%d
-		AND epoch=%s AND seq>%d AND seq<=%d ORDER BY sent_at, id LIMIT %d`,
-		columns(smallRow), t.using("nines_outbox_topic"), t.literal(start.topic), start.sentAt,
-		t.textLiteral(start.at.Epoch), after, after+uint64(limit), limit))
+	rows, err := t.scan(ctx, t.pageQuery(start, after))
 	if err != nil {
 		return nil, err
 	}
@@ -149,6 +144,20 @@ func (t table) pageFrom(ctx context.Context, start *row, after uint64) ([]row, e
 
 	rows, err = t.scan(ctx, `SELECT `+columns(anySize)+` FROM `+t.byID+` WHERE `+hasKey(keys)+` ORDER BY id`)
 	return unbroken(rows, after), err
+}
+
+func (t table) pageQuery(start *row, after uint64) string {
+	// Pages end at multiples of batchSize, so that readers meet. MySQL reads a value to measure it,
+	// so the list must not be much longer than the page.
+	limit := min(batchSize-int(after%batchSize), 1+readerBytes/max(1, start.size))
+
+	sent := fmt.Sprintf(`%s WHERE topic=%s AND sent_at>=%d`,
+		t.using("nines_outbox_topic"), t.literal(start.topic), start.sentAt)
+	if t.dialect == dialect.Postgres { // It would expect few rows at the positions, and sort all others.
+		sent = `(SELECT * FROM ` + sent + ` ORDER BY sent_at, id LIMIT ` + t.limit(3*batchSize) + `) sent WHERE true`
+	}
+	return fmt.Sprintf(`SELECT %s FROM %s AND epoch=%s AND seq>%d AND seq<=%d ORDER BY sent_at, id LIMIT %d`,
+		columns(smallRow), sent, t.textLiteral(start.at.Epoch), after, after+uint64(limit), limit)
 }
 
 // unbroken returns the valid rows that follow an offset without a hole, as far as they fit a page.

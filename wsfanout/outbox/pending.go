@@ -41,6 +41,15 @@ func (t table) using(index string) string {
 	return `nines_outbox`
 }
 
+// limit returns the operand of LIMIT for a scan in index order. It hides the number from PostgreSQL,
+// which after an import would expect to need all matching rows, and read and sort them every time.
+func (t table) limit(n int) string {
+	if t.dialect == dialect.Postgres {
+		return fmt.Sprintf(`(SELECT %d)`, n)
+	}
+	return fmt.Sprint(n)
+}
+
 // pendingOf is a FROM, WHERE and ORDER BY clause for the pending rows of one topic.
 func (t table) pendingOf(topic string) string {
 	switch name := t.literal(topic); {
@@ -64,13 +73,13 @@ func (t table) pendingQuery(l listing) string {
 		if len(l.except) > 0 {
 			q += ` AND topic NOT IN (` + t.literal(l.except...) + `)`
 		}
-		return fmt.Sprintf(`%s ORDER BY sent_at, id LIMIT %d`, q, batchSize)
+		return fmt.Sprintf(`%s ORDER BY sent_at, id LIMIT %s`, q, t.limit(batchSize))
 	case len(l.topics) == 1:
-		return fmt.Sprintf(`%s%s LIMIT %d`, selects, t.pendingOf(l.topics[0]), l.quota)
+		return fmt.Sprintf(`%s%s LIMIT %s`, selects, t.pendingOf(l.topics[0]), t.limit(l.quota))
 	}
 	parts := make([]string, len(l.topics))
 	for i, topic := range l.topics {
-		parts[i] = fmt.Sprintf(`SELECT * FROM (%s%s LIMIT %d) t%d`, selects, t.pendingOf(topic), l.quota, i)
+		parts[i] = fmt.Sprintf(`SELECT * FROM (%s%s LIMIT %s) t%d`, selects, t.pendingOf(topic), t.limit(l.quota), i)
 	}
 	return strings.Join(parts, ` UNION ALL `) + ` ORDER BY id`
 }

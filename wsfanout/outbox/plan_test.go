@@ -103,6 +103,20 @@ func TestRelayExaminesOnlyItsBatch(t *testing.T) {
 	}
 }
 
+func TestImportIsNotSortedWithoutStatistics(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Database(t))
+	defer db.Close()
+	tb, err := openTable(t.Context(), db)
+	require.NoError(t, err)
+	db.MustExec(`INSERT INTO nines_outbox (topic, message_id, created_at, sent_at, seq)
+		SELECT 'bulk', 'm', 1, GREATEST(n,0), GREATEST(n,0) FROM generate_series(-10000,10000) n`)
+
+	for _, q := range []string{tb.pendingQuery(listing{}), tb.pageQuery(&row{topic: "bulk", sentAt: 1}, 0)} {
+		assert.Less(t, work(t, db, q), 4*batchSize, q)
+	}
+}
+
 func TestUpgradeGivesWayToALongTransaction(t *testing.T) {
 	t.Parallel()
 	db := sqlx.MustOpen(lab.Database(t))

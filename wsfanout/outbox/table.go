@@ -273,11 +273,13 @@ func (t table) first(ctx context.Context, where string, args ...any) (*row, erro
 // find returns a sent row with the ID, or any sent row of the topic if id is empty. If the ID was
 // used more than once, it returns the last use up to the position, or else the first use.
 func (t table) find(ctx context.Context, topic, id string, upTo wsfanout.Position) (*row, error) {
-	where := `topic=` + t.literal(topic) + ` AND sent_at>0`
+	where := `topic=` + t.literal(topic)
 	if id == "" {
-		return t.first(ctx, where)
+		return t.first(ctx, where+` AND sent_at>0`)
 	}
-	return t.first(ctx, where+` AND message_id=`+t.literal(id)+
+
+	// With sent_at>0, statistics from during a backlog would favor a scan of the topic's sent rows.
+	return t.first(ctx, where+` AND sent_at+0>0 AND message_id=`+t.literal(id)+
 		` ORDER BY CASE WHEN epoch=? AND seq<=? THEN seq ELSE 0 END DESC, id`, upTo.Epoch, int64(upTo.Offset))
 }
 
@@ -366,7 +368,7 @@ func (t table) ids(ctx context.Context, q string) (ids []string, err error) {
 // that finds its batch deleted leaves the rest to the one that was faster.
 func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool, error) {
 	q := fmt.Sprintf(`SELECT id FROM nines_outbox WHERE sent_at>0 AND sent_at<%s-%d
-		ORDER BY sent_at, id LIMIT %d`, t.now, retention.Microseconds(), batchSize)
+		ORDER BY sent_at, id LIMIT %s`, t.now, retention.Microseconds(), t.limit(batchSize))
 	ids, err := t.ids(ctx, q)
 	if err != nil || len(ids) == 0 {
 		return false, err

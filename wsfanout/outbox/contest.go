@@ -26,16 +26,23 @@ const (
 	minStandstill = time.Second
 )
 
+// awaitTurn puts a token into turn, and reports whether it did. Turns only save work, so it gives up
+// after a second. The holder may be waiting for another pool, or for a topic that fails.
+func awaitTurn(ctx context.Context, turn chan<- struct{}) bool {
+	select {
+	case turn <- struct{}{}:
+		return true
+	case <-ctx.Done():
+	case <-time.After(time.Second):
+	}
+	return false
+}
+
 // step relays a batch. If there is more, it records the batch and reports whether it was outrun.
 func (p *relayPass) step(ctx context.Context) (more, outrun bool, err error) {
 	c := &p.o.contest
-	if p.turns.backlog {
-		select {
-		case c.turn <- struct{}{}:
-			defer func() { <-c.turn }()
-		case <-ctx.Done():
-			return false, false, ctx.Err()
-		}
+	if p.turns.backlog && awaitTurn(ctx, c.turn) {
+		defer func() { <-c.turn }()
 	}
 
 	lostBefore := c.lost.Load()

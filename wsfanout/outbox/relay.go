@@ -51,11 +51,13 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { o.poll(work) })
 	wg.Go(func() { o.upgrader.run(work) })
 	wg.Go(func() { o.recordRelayed(work) })
-	wg.Go(func() { every(work, time.Second, o.measure) })
 	wg.Go(func() { every(work, time.Second, o.watchRivals) })
-	wg.Go(func() { every(work, min(time.Minute, o.cfg.Retention), o.clean) })
-	wg.Go(func() { every(work, time.Minute, o.watchSnapshots) })
-	wg.Go(func() { every(work, 2*time.Second, o.cleanAfterFailure) })
+
+	sweeps := connbudget.Sweep(work)
+	wg.Go(func() { every(sweeps, time.Second, o.measure) })
+	wg.Go(func() { every(sweeps, min(time.Minute, o.cfg.Retention), o.clean) })
+	wg.Go(func() { every(sweeps, time.Minute, o.watchSnapshots) })
+	wg.Go(func() { every(sweeps, 2*time.Second, o.cleanAfterFailure) })
 	select {
 	case <-ctx.Done():
 	case <-o.life.Stopping():
@@ -170,16 +172,14 @@ func (o *Outbox) record(ctx context.Context) error {
 		return nil
 	}
 
-	select {
-	case o.recording <- struct{}{}:
+	alone := awaitTurn(ctx, o.recording)
+	if alone {
 		defer func() { <-o.recording }()
-	case <-ctx.Done():
-		return fmt.Errorf("record relayed rows: %w", ctx.Err())
 	}
 
 	markSent := func(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
 		changed, err := o.table.markSent(ctx, keys, at)
-		if err == nil && changed != unknownRows {
+		if err == nil && alone && changed != unknownRows {
 			o.contest.lost.Add(int64(len(keys)) - changed)
 		}
 		return err

@@ -53,10 +53,16 @@ type Config struct {
 	// QueryTimeout bounds each statement. The default is 30 s, and a negative value means no limit.
 	// Get, Select, Exec and NamedExec get it as a deadline unless the context has an earlier one.
 	// Other queries and transactions rely on the server's statement timeout, which the router sets
-	// on each connection (SQLite has none). If the server stays silent for 3 s longer, the router
-	// closes the connection, also during a ping, BEGIN or COMMIT. The guide has the exceptions.
-	// [WithQueryTimeout] overrides it for single calls.
+	// on each connection (SQLite has none). [WithQueryTimeout] overrides it for single calls.
+	//
+	// If a response takes longer, also to a ping, BEGIN or COMMIT, the router asks the server about
+	// the call every 3 s. It closes the connection when the server has said twice in a row that
+	// the session runs nothing.
 	QueryTimeout time.Duration
+	// EndSilentCalls also ends such a call if the server cannot be asked, because it is frozen or
+	// hides its sessions. A call then fails about 3 s after its timeout, even if the server would
+	// have completed it after a stall. By default it waits for the server, a failover or its context.
+	EndSilentCalls bool
 
 	// MonitorInterval is the time between probes of a data source: 1 s by default, at least 5 ms.
 	MonitorInterval time.Duration

@@ -1,6 +1,7 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -102,26 +103,29 @@ var errBehind = errors.New("dbrouter: the server behind this connection may lack
 // connGuard knows the server behind one pooled connection. A read is routed by what the probes saw
 // on other connections, so the guard checks that the same holds for this one.
 type connGuard struct {
-	s        *source
-	conn     driver.Conn
-	server   string      // empty if unknown, as it always is behind a pooler
-	need     requirement // set while a read that must see the router's writes holds the connection
-	querying bool        // the guard's own query is in flight
+	s         *source
+	conn      driver.Conn
+	server    string // empty if unknown, as it always is behind a pooler
+	session   uint64 // zero if unknown, likewise
+	connected time.Time
+	need      requirement // set while a read that must see the router's writes holds the connection
+	querying  bool        // the guard's own query is in flight
 }
 
 // connected identifies the server behind a new pooled connection.
-func (s *source) connected(ctx context.Context, conn driver.Conn, login time.Duration) (sqlconn.Guard, error) {
+func (s *source) connected(ctx context.Context, conn *sqlconn.Conn, login time.Duration) (sqlconn.Guard, error) {
 	s.loginTime.Store(int64(login))
-	g := &connGuard{s: s, conn: conn}
+	g := &connGuard{s: s, conn: conn, connected: time.Now()}
 	if !s.pooler {
-		server, readOnly, err := s.prober.Identify(ctx, conn, sqlconn.DialTimeout)
-		if r := s.router.Load(); err == nil && readOnly && s.role == roleMaster && r != nil {
+		id, err := s.prober.Identify(ctx, conn, sqlconn.DialTimeout)
+		if r := s.router.Load(); err == nil && id.ReadOnly && s.role == roleMaster && r != nil {
 			err = r.awaitSuccessor(ctx, s)
 		}
 		if err != nil {
 			return nil, err
 		}
-		g.server = server
+		g.server = id.Server
+		g.session = cmp.Or(id.Session, conn.MySQLSession())
 		s.servers.responded(g.server)
 		s.servers.count(g.server, 1)
 	}
@@ -170,9 +174,11 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 		return g.server, nil
 	}
 	if server = g.server; server == "" {
-		if server, _, err = s.prober.Identify(ctx, g.conn, sqlconn.DialTimeout); err != nil {
+		id, err := s.prober.Identify(ctx, g.conn, sqlconn.DialTimeout)
+		if err != nil {
 			return "", err
 		}
+		server = id.Server
 		s.servers.responded(server)
 	}
 	if (s.pooler || v.minPos == nil) && s.servers.several() {

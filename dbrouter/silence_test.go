@@ -232,11 +232,20 @@ func TestCallSurvivesTheLossOfOtherConnections(t *testing.T) {
 	}
 }
 
-func TestPingWaitsForItsOwnTimeout(t *testing.T) {
+func TestOnlyEndSilentCallsEndsACallOnAFrozenMaster(t *testing.T) {
 	const stall = 2 * time.Minute
-	for timeout, want := range map[time.Duration]time.Duration{0: 33 * time.Second, time.Minute: 63 * time.Second, -1: stall} {
-		fake(t, 0, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-			ctx := dbrouter.WithQueryTimeout(t.Context(), timeout)
+	for _, x := range []struct {
+		endSilent     bool
+		timeout, want time.Duration
+	}{
+		{false, 0, stall},
+		{true, 0, 33 * time.Second},
+		{true, time.Minute, 63 * time.Second},
+		{true, -1, stall},
+	} {
+		configure := func(cfg *dbrouter.Config) { cfg.EndSilentCalls = x.endSilent }
+		fake(t, 0, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+			ctx := dbrouter.WithQueryTimeout(t.Context(), x.timeout)
 			conn, err := r.Master().Conn(ctx)
 			require.NoError(t, err)
 			defer conn.Close()
@@ -246,44 +255,10 @@ func TestPingWaitsForItsOwnTimeout(t *testing.T) {
 			defer time.AfterFunc(stall, c.Server(0).Resume).Stop()
 			began := time.Now()
 			err = conn.PingContext(ctx)
-			require.Equal(t, want, time.Since(began).Round(time.Second))
-			require.Equal(t, want == stall, err == nil, err)
+			require.Equal(t, x.want, time.Since(began).Round(time.Second))
+			require.Equal(t, x.want == stall, err == nil, err)
 		})
 	}
-}
-
-// PostgreSQL does not time COMMIT, in which a deferred constraint here waits for a lock.
-func TestSlowCommitEndsOnlyByItsOwnTimeout(t *testing.T) {
-	t.Parallel()
-	both := map[string]func(testing.TB) (string, string){"postgres": lab.Database}
-	enginesOf(t, both, false, func(t *testing.T, e engine) {
-		e.bare.MustExec("CREATE TABLE child (id int REFERENCES t INITIALLY DEFERRED)")
-		blocker := e.bare.MustBegin()
-		defer blocker.Rollback()
-		blocker.MustExec("SELECT * FROM t FOR UPDATE")
-		ctx, cfg := t.Context(), e.config()
-		cfg.QueryTimeout = 4 * time.Second
-		r := open(t, cfg)
-		r.RestoreTimeouts(t, 0)
-		commit := func(txCtx, statementCtx context.Context) func() error {
-			tx, err := r.DB().BeginTx(txCtx, nil)
-			require.NoError(t, err)
-			_, err = tx.ExecContext(statementCtx, "INSERT INTO child VALUES (1)")
-			require.NoError(t, err)
-			return background(t, tx.Commit)
-		}
-		off, raised := dbrouter.WithQueryTimeout(ctx, -1), dbrouter.WithQueryTimeout(ctx, time.Hour)
-		withDeadline, cancel := context.WithTimeout(ctx, time.Hour)
-		defer cancel()
-		allowed := []func() error{
-			commit(off, ctx), commit(ctx, off), commit(raised, ctx), commit(ctx, raised), commit(withDeadline, ctx),
-		}
-		require.ErrorIs(t, commit(ctx, ctx)(), dbrouter.ErrUnknownOutcome)
-		require.NoError(t, blocker.Rollback())
-		for i, result := range allowed {
-			require.NoError(t, result(), i)
-		}
-	})
 }
 
 // Each case takes longer than QueryTimeout and its margin, and the server allows that.
@@ -317,6 +292,7 @@ func TestSlowWorkThatTheServerAllowsFinishes(t *testing.T) {
 		}
 		ctx, cfg := t.Context(), e.config()
 		cfg.QueryTimeout, cfg.MaxOpenConns = 4*time.Second, 1
+		cfg.EndSilentCalls = true // Even this spares a call that the server is working on.
 		results := map[string]func() error{}
 		for _, steps := range cases {
 			r := open(t, cfg)

@@ -3,6 +3,7 @@ package dbrouter
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"sync"
@@ -49,6 +50,9 @@ type source struct {
 	pooler bool
 	slack  stretch.Slack
 	router atomic.Pointer[Router] // set when the source is installed
+
+	probeConnector driver.Connector // of probePool
+	inquiring      chan struct{}    // a semaphore for activityOf, which leaves the monitor a connection
 
 	prober    probe.Prober
 	probes    probeGroup
@@ -155,7 +159,9 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	if err != nil {
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())
 	}
-	s.probePool = sql.OpenDB(timedConnector{p, &s.loginTime})
+	s.inquiring = make(chan struct{}, 1)
+	s.probeConnector = timedConnector{p, &s.loginTime}
+	s.probePool = sql.OpenDB(s.probeConnector)
 	s.probePool.SetMaxOpenConns(probeConns)
 	if cfg.ConnMaxLifetime > 0 { // probes follow a name that has moved, as the pool does
 		s.probePool.SetConnMaxLifetime(max(cfg.ConnMaxLifetime, time.Minute))

@@ -8,8 +8,8 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 )
 
-// responseMargin is how long after its timeout a call still waits for a response. It lets a working
-// server report the timeout itself, which keeps the session and leaves no doubt about the outcome.
+// responseMargin is the time between two inquiries about an overdue call. It lets a response arrive
+// that the server had just sent at the first one.
 const responseMargin = 3 * time.Second
 
 // WithQueryTimeout returns a context whose statements have the timeout d instead of

@@ -3,6 +3,7 @@ package dbroutertest
 import (
 	"context"
 	"database/sql/driver"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -13,6 +14,9 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/backoff"
 )
+
+// activityQuery asks about an overdue call. Simulated sessions have no number.
+var activityQuery = fmt.Sprintf(queries.PostgresActivity, 0)
 
 type connector struct{ s *Server }
 
@@ -150,6 +154,9 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		return &rows{columns: []string{"default_transaction_read_only"}, values: [][]driver.Value{{"off"}}}, nil
 	case queries.Identity:
 		return &rows{columns: []string{"system_identifier"}, values: [][]driver.Value{{int64(42)}}}, nil
+	}
+	if query == activityQuery {
+		return &rows{}, nil // No connection dies unnoticed here, so the sessions need not be listed.
 	}
 	if strings.Contains(query, queries.ReceiptsName) {
 		return c.receipt(query)

@@ -51,18 +51,29 @@ func (p *Prober) roleQuery() string {
 	return queries.MySQLRole
 }
 
-// Identify returns the Report.Server of the server behind conn and, for a master, Report.ReadOnly.
-// It fails only if the server is unavailable.
-func (p *Prober) Identify(ctx context.Context, conn driver.Conn, timeout time.Duration) (server string, readOnly bool, err error) {
+// Identity describes what is behind one connection.
+type Identity struct {
+	Server   string // as in Report
+	ReadOnly bool   // as in Report, but only for a master
+	Session  uint64 // PostgreSQL's number for the session, or zero
+}
+
+// Identify returns the Identity of conn. It fails only if the server is unavailable.
+func (p *Prober) Identify(ctx context.Context, conn driver.Conn, timeout time.Duration) (Identity, error) {
 	r := &run{Prober: p, conn: conn, timeout: timeout}
 	v, _ := r.row(ctx, p.roleQuery())
-	readOnly = v.flag("read_only") || v.flag("innodb_read_only")
+	id := Identity{
+		Server:   v["server"],
+		ReadOnly: v.flag("read_only") || v.flag("innodb_read_only"),
+		Session:  v.number("session_id"),
+	}
+
 	if p.Master && p.RoleQuery != "" {
 		if replica, err := r.customRole(ctx); err == nil {
-			readOnly = replica
+			id.ReadOnly = replica
 		}
 	}
-	return v["server"], readOnly, r.failure
+	return id, r.failure
 }
 
 // Probe describes the server behind conn, usually with one query. The timeout applies to each

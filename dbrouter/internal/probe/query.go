@@ -28,6 +28,10 @@ func (r row) number(column string) uint64 {
 	return n
 }
 
+func (r row) seconds(column string) time.Duration {
+	return time.Duration(r.number(column)) * time.Second
+}
+
 // run is a sequence of queries on one connection. It ends at the first error that says that the
 // server is unavailable; any other error concerns one query only.
 type run struct {

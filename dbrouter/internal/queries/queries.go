@@ -7,11 +7,13 @@ package queries
 const (
 	postgresServer = `SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()),
 	current_setting('port'), current_database()) AS server`
+	mysqlServer = `SELECT CONCAT_WS(' ', @@hostname, @@port, @@global.server_id /*!50700 , @@server_uuid */) AS server`
 
 	// PostgresRole needs no privileges and works on Aurora. A primary whose transactions are
 	// read-only by default counts as read-only.
 	PostgresRole = postgresServer + `,
-	pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool AS read_only`
+	pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool AS read_only,
+	pg_backend_pid() AS session_id`
 
 	// PostgresLSN adds the position. A primary reports its insert LSN, the only one that includes
 	// commits made with synchronous_commit=off.
@@ -34,7 +36,7 @@ const (
 
 	// MySQLRole works on MySQL, MariaDB (which skips the comment) and Aurora, whose readers set
 	// only innodb_read_only.
-	MySQLRole = `SELECT CONCAT_WS(' ', @@hostname, @@port, @@global.server_id /*!50700 , @@server_uuid */) AS server,
+	MySQLRole = mysqlServer + `,
 	@@global.read_only AS read_only, @@global.innodb_read_only AS innodb_read_only`
 
 	// MySQL adds MySQL's GTID set.

@@ -50,7 +50,6 @@ type Conn struct {
 
 	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
 	timeout      serverTimeout
-	overrides    overrides
 	session      string    // the result of describeSession, or ""
 	waitingSince time.Time // see startWait
 
@@ -64,15 +63,7 @@ func (c *Conn) admit(ctx context.Context) error {
 	if c.guard == nil || c.tx != nil {
 		return nil
 	}
-	return c.askGuard(ctx)
-}
-
-// askGuard calls Guard.Admit, whose own queries are known to leave the server's timeout alone.
-func (c *Conn) askGuard(ctx context.Context) error {
-	before := c.overrides
-	err := c.guard.Admit(untracked(ctx))
-	c.overrides = before
-	return err
+	return c.guard.Admit(untracked(ctx))
 }
 
 // run calls fn and abandons it if it outlasts ctx by more than grace. After an error, the caller
@@ -157,7 +148,6 @@ func (c *Conn) Close() error {
 // Unwrap returns the driver's own connection.
 func (c *Conn) Unwrap() driver.Conn {
 	c.exposed = true
-	c.overrides.note(statement.SetsTimeout)
 	return c.base
 }
 
@@ -176,7 +166,7 @@ func (c *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		return nil, c.auditResult(ctx, err)
 	}
 	defer tracked.End()
-	w, _ := c.planStatement(ctx, query, nil)
+	w := c.waitFor(ctx, query)
 	defer c.unwatch(c.watch(w))
 	var st driver.Stmt
 	if e := c.run(ctx, func() { st, err = prepare(ctx, c.base, query) }); e != nil {
@@ -201,7 +191,7 @@ func (c *Conn) Ping(ctx context.Context) error {
 		return err
 	}
 	defer tracked.End()
-	defer c.unwatch(c.watch(waitOf(ctx, c.responseTimeout(ctx))))
+	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
 	if e := c.run(ctx, func() { err = b.Ping(ctx) }); e != nil {
 		return c.explainSilence(e)
 	}
@@ -243,7 +233,7 @@ func (c *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 // exec sends a statement that returns no rows, after start.
 func (c *Conn) exec(ctx context.Context, query string, args []driver.NamedValue,
 	send func() (driver.Result, error)) (driver.Result, error) {
-	w, timing := c.planStatement(ctx, query, args)
+	w := c.statementWait(ctx, query, args)
 	defer c.unwatch(c.watch(w))
 	commits := c.commits(ctx, query, true)
 	if commits {
@@ -253,9 +243,6 @@ func (c *Conn) exec(ctx context.Context, query string, args []driver.NamedValue,
 	var err error
 	if e := c.run(ctx, func() { res, err = send() }); e != nil {
 		return nil, c.auditResult(ctx, e)
-	}
-	if err != driver.ErrSkip {
-		c.overrides.note(timing)
 	}
 	if err == nil && commits {
 		err = c.confirm(ctx)
@@ -345,14 +332,14 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 	began := time.Now()
 	stale := began.UnixNano()-c.checked > int64(idle) ||
 		c.checked <= c.pool.lostAt.Load() // connections often fail together
-	if c.limited && (stale || c.timeout.changed || c.overrides.recheck) {
+	if c.limited && (stale || c.timeout.changed) {
 		// A round trip is likely. With a Call of its own, its failure lets the program's call go on
 		// with another connection.
 		call := c.pool.InFlight.Begin(ctx)
 		defer call.End()
 		ctx = call
 	}
-	defer c.unwatch(c.watch(waitOf(ctx, c.configuredTimeout(ctx))))
+	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
 	err := c.reset(ctx, stale)
 	if err == nil {
 		c.checked = began.UnixNano()
@@ -369,7 +356,7 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 			return err
 		}
 	}
-	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil || c.resetOverrides(ctx) != nil {
+	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil {
 		return driver.ErrBadConn
 	}
 	if c.pool.AtMostOnce && stale && c.Ping(ctx) != nil || c.dead() {

@@ -24,7 +24,7 @@ type Options struct {
 	Setup [][]string
 	// Timeout is the default statement timeout, if it is positive. It requires InFlight.
 	Timeout time.Duration
-	// Margin returns how long after its timeout a call still waits for a response.
+	// Margin returns the time between two inquiries about an overdue call.
 	Margin func() time.Duration
 	// Silent is called when a connection has not responded in time. InFlight requires it and Margin.
 	Silent func()
@@ -54,9 +54,9 @@ type Options struct {
 	// Writes, if set, observes the writes. It requires InFlight.
 	Writes WriteObserver
 
-	// Connected, if set, is called after Setup with the time that the login took. It may query conn
-	// and return a nil Guard. An error fails the dial. It requires InFlight.
-	Connected func(ctx context.Context, conn driver.Conn, login time.Duration) (Guard, error)
+	// Connected is called after Setup with the time that the login took. It may query conn. An
+	// error fails the dial. It must be set together with InFlight.
+	Connected func(ctx context.Context, conn *Conn, login time.Duration) (Guard, error)
 	// Refused, if set, is called when a dial fails before the caller's context has ended.
 	Refused func(err error)
 	// AdmitInTx calls Guard.Admit after BEGIN, by which time a pooler has chosen the server.
@@ -68,6 +68,9 @@ type Guard interface {
 	// Admit is called for BEGIN and before each statement outside a transaction, including its own.
 	// An error is returned to the caller unchanged, and the statement is not sent.
 	Admit(ctx context.Context) error
+	// Overdue returns the Inquiry about a call, whose query may be empty. It must not block, and is
+	// called on another goroutine.
+	Overdue(query string) Inquiry
 	// Close is called once, when the connection is closed.
 	Close()
 }
@@ -170,6 +173,7 @@ func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
 			return err
 		}
 		c.guard = guard
+		c.watchdog.guard = guard
 	}
 	c.limited, c.renewals = true, c.pool.renewals.Load()
 	return ctx.Err()

@@ -9,7 +9,7 @@
 //	discarded  Its session has changed or ended. The pool closes it when its user is done.
 //	abandoned  A call has outlasted its context. A goroutine owns the driver's connection and closes
 //	           it when the driver returns, and every other call fails.
-//	dead       Its watchdog has canceled a call whose response was overdue. It starts no other.
+//	dead       Its watchdog has canceled a call that was found to be lost. It starts no other.
 //
 // A connection moves between ready and reading, and never returns from the last three states.
 //
@@ -17,7 +17,7 @@
 //
 //  1. Conn.start asks the Guard, applies the timeout, and tracks the statement as a Call.
 //  2. Conn.run calls the driver, and abandons the connection if the driver ignores the context.
-//     Meanwhile the watchdog times the wait, as Conn.planStatement has decided.
+//     If a response is overdue, the watchdog asks the server about it.
 //  3. Conn.executed adds to an error what only the connection can know, such as whether its session
 //     has survived. It hides driver.ErrBadConn if database/sql must not repeat the statement.
 //  4. Conn.auditResult records the error for the transaction's Audit.

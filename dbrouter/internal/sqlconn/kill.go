@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,6 +25,13 @@ func describeSession(ctx context.Context, conn driver.Conn, id string) (string, 
 		return queryValue(ctx, conn, fmt.Sprintf(query, "performance_schema.processlist", id))
 	}
 	return session, err
+}
+
+// MySQLSession returns the number of a new connection's MySQL session, or zero if that is unknown.
+func (c *Conn) MySQLSession() uint64 {
+	id, _, _ := strings.Cut(c.session, " ")
+	n, _ := strconv.ParseUint(id, 10, 64)
+	return n
 }
 
 // readTimeoutOf returns the readTimeout parameter of a MySQL data source, or zero.

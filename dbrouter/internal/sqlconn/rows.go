@@ -28,7 +28,7 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 	if err != nil {
 		return nil, err
 	}
-	w, timing := c.planStatement(sending, query, args)
+	w := c.statementWait(sending, query, args)
 	defer c.unwatch(c.watch(w))
 	if unwatched && tracked == nil {
 		sending = call.Context
@@ -43,9 +43,6 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 		rows, err = c.guardRows(sending, query, rows, commits, w)
 	} else {
 		err = c.executed(sending, query, err)
-	}
-	if err != driver.ErrSkip {
-		c.overrides.note(timing)
 	}
 	if err = c.auditResult(sending, err); err != nil {
 		c.used(sending)

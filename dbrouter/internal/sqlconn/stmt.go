@@ -30,7 +30,7 @@ func (s *guardedStmt) Close() error {
 	defer cancel()
 	if s.conn.tx != nil {
 		ctx = s.conn.tx.ctx
-		w, _ := s.conn.planStatement(ctx, s.query, nil)
+		w := s.conn.waitFor(ctx, s.query)
 		defer s.conn.unwatch(s.conn.watch(w))
 	}
 	var err error

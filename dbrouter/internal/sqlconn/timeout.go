@@ -105,7 +105,7 @@ func (c *Conn) setTimeout(ctx context.Context, d time.Duration) error {
 		return err
 	}
 	defer tracked.End()
-	defer c.unwatch(c.watch(waitOf(ctx, c.responseTimeout(ctx))))
+	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
 	if e := c.run(ctx, func() { err = execute(ctx, c.base, set) }); e != nil {
 		return e
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"fmt"
-	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/queries"
 	"github.com/nines-go/nines/internal/dialect"
@@ -20,7 +19,7 @@ func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	defer c.unwatch(c.watch(waitOf(ctx, c.responseTimeout(ctx))))
+	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
 	tx, err := c.beginTx(ctx, opts)
 	if err != nil {
 		tracked.End()
@@ -65,7 +64,7 @@ func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		c.tx.restore = restore
 	}
 	if c.pool.AdmitInTx && c.guard != nil {
-		if err := c.askGuard(ctx); err != nil {
+		if err := c.guard.Admit(untracked(ctx)); err != nil {
 			_ = tx.Rollback()
 			return nil, err
 		}
@@ -99,7 +98,6 @@ type guardedTx struct {
 	ctx  context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
 	call *Call           // or nil
 
-	timeout  time.Duration // the longest response timeout of its statements
 	readOnly bool
 	left     bool   // a statement may have ended the transaction on the server
 	restore  string // a statement that resets the session afterwards, or ""
@@ -119,7 +117,7 @@ func (t *guardedTx) Commit() error {
 		}
 	}
 	a := t.conn.audit()
-	err := t.end(func() error {
+	err := t.end("COMMIT", func() error {
 		err := t.base.Commit()
 		if a != nil && err == nil {
 			a.persisted.Store(true) // in case the callback has called Commit itself
@@ -144,15 +142,15 @@ func (t *guardedTx) Rollback() error {
 		defer t.conn.wrote(t.ctx) // a table without transactions keeps its changes
 	}
 	if a := t.conn.audit(); a != nil && !a.unneeded.Load() && t.conn.pool.Dialect == dialect.MySQL {
-		return t.end(func() error { return a.rollback(t.ctx, t.conn.base, t.base) })
+		return t.end("ROLLBACK", func() error { return a.rollback(t.ctx, t.conn.base, t.base) })
 	}
-	return t.end(t.base.Rollback)
+	return t.end("ROLLBACK", t.base.Rollback)
 }
 
-func (t *guardedTx) end(fn func() error) error {
+func (t *guardedTx) end(verb string, fn func() error) error {
 	t.conn.tx, t.conn.timeout.current = nil, 0
 	defer t.call.End()
-	defer t.conn.unwatch(t.conn.watch(t.endWait()))
+	defer t.conn.unwatch(t.conn.watch(t.conn.waitFor(t.ctx, verb)))
 	var err, unrestored error
 	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {
 		err = fn()

@@ -3,61 +3,71 @@ package sqlconn
 import (
 	"context"
 	"errors"
-	"math"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// unlimited is the timeout of a wait that only its context ends.
-const unlimited time.Duration = math.MaxInt64
+// watchInterval is how often a watchdog looks at a connection that is in use.
+const watchInterval = 250 * time.Millisecond
 
-// A wait describes how long a call waits for each response of the server.
-type wait struct {
-	call    *Call // or nil, in which case the wait is not timed
-	timeout time.Duration
-}
-
-func waitOf(ctx context.Context, timeout time.Duration) wait {
-	call, _ := ctx.(*Call)
-	return wait{call, timeout}
-}
-
-// A watchdog ends a connection's call if the server stays silent for the call's timeout and then
-// for Options.Margin. A deadline would not do, because it would count the time that the program
-// spends between rows and between the statements of a transaction.
+// A watchdog finds out whether a call waits on a dead connection. Time alone cannot tell that from a
+// commit that waits for a standby, or from a stall. Once a response is overdue, the watchdog
+// therefore makes an Inquiry every Options.Margin, and ends the call if two in a row find it lost.
 //
-// The timer keeps running between waits, so that most of them need not touch it.
+// A query waits several times, so a wait neither reads the clock nor sets a timer that is running.
+// It counts from when the timer first finds it.
 type watchdog struct {
 	expired atomic.Bool
+	guard   Guard // set before the first wait
 
-	mu       sync.Mutex
-	call     *Call // the call that is waiting, or nil
-	tx       *Call // the call of its transaction, or nil
-	deadline time.Time
-	overdue  bool // the timeout has passed, and deadline is the end of the margin
-	timer    *time.Timer
-	fires    time.Time // zero if the timer is not running
+	mu      sync.Mutex
+	wait    wait   // its call is nil between waits
+	tx      *Call  // the call of its transaction, or nil
+	waits   uint64 // how many have begun
+	timer   *time.Timer
+	running bool // the timer is set, or checkWait is in flight
+
+	seen observation // used only by checkWait
 }
+
+// An observation is what a watchdog has found out about one wait.
+type observation struct {
+	number  uint64    // watchdog.waits
+	next    time.Time // when to make an inquiry
+	inquiry Inquiry   // nil until the first one
+	lost    bool      // the result of the last one
+}
+
+// An Inquiry asks the server about one overdue call, and reports whether that seems to be lost.
+type Inquiry func() (lost bool)
 
 // watch starts to time a wait, unless that is part of another. Pass its result to unwatch.
 func (c *Conn) watch(w wait) (started bool) {
-	if w.call == nil || w.timeout == unlimited || c.dead() {
+	if w.call == nil || c.dead() {
 		return false
 	}
+
 	d := &c.watchdog
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.call != nil {
+	if d.wait.call != nil {
 		return false
 	}
-	d.call, d.deadline, d.overdue = w.call, time.Now().Add(w.timeout), false
+
+	d.wait = w
+	d.waits++
 	if c.tx != nil {
 		d.tx = c.tx.call
 	}
-	if d.fires.IsZero() || d.fires.After(d.deadline) {
-		c.scheduleLocked()
+
+	if d.timer == nil {
+		d.timer = time.AfterFunc(watchInterval, c.checkWait)
+	} else if !d.running {
+		d.timer.Reset(watchInterval)
 	}
+	d.running = true
 	return true
 }
 
@@ -66,44 +76,64 @@ func (c *Conn) unwatch(started bool) {
 	if !started {
 		return
 	}
+
 	d := &c.watchdog
 	d.mu.Lock()
-	d.call, d.tx = nil, nil
+	d.wait = wait{}
+	d.tx = nil
 	d.mu.Unlock()
+
 	if c.dead() {
 		c.pool.Silent()
-	}
-}
-
-func (c *Conn) scheduleLocked() {
-	d := &c.watchdog
-	d.fires = d.deadline
-	if d.timer == nil {
-		d.timer = time.AfterFunc(time.Until(d.fires), c.checkWait)
-	} else {
-		d.timer.Reset(time.Until(d.fires))
 	}
 }
 
 // checkWait runs when the timer fires.
 func (c *Conn) checkWait() {
 	d := &c.watchdog
+	confirmed := false
+	if d.observe() {
+		lost := d.seen.inquiry()
+		confirmed = lost && d.seen.lost
+		d.seen.lost = lost
+		// The margin counts from now, so that a response that is on its way can arrive.
+		d.seen.next = time.Now().Add(c.pool.Margin())
+	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fires = time.Time{}
 	switch {
-	case d.call == nil:
-	case time.Now().Before(d.deadline):
-		c.scheduleLocked()
-	case !d.overdue:
-		// The margin counts from now, so that a process that was paused can still read its response.
-		d.deadline, d.overdue = time.Now().Add(c.pool.Margin()), true
-		c.scheduleLocked()
-	default:
+	case d.wait.call == nil:
+		d.running = false
+	case confirmed && d.waits == d.seen.number:
 		d.expired.Store(true)
 		d.tx.abort(ErrSilent)
-		d.call.abort(ErrSilent)
+		d.wait.call.abort(ErrSilent)
+	default:
+		d.timer.Reset(watchInterval)
 	}
+}
+
+// observe notes the current wait, and reports whether an inquiry about it is due.
+func (d *watchdog) observe() (due bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.wait.call == nil {
+		return false
+	}
+
+	if d.seen.number != d.waits {
+		d.seen = observation{number: d.waits, next: time.Now().Add(d.wait.timeout)}
+	}
+	if time.Now().Before(d.seen.next) {
+		return false
+	}
+
+	if d.seen.inquiry == nil {
+		// Some ORMs reuse the string's memory when the call has returned.
+		d.seen.inquiry = d.guard.Overdue(strings.Clone(d.wait.query))
+	}
+	return true
 }
 
 func (d *watchdog) stop() {

@@ -65,6 +65,5 @@ func (c *Conn) Raw(ctx context.Context, fn func(conn any) error) error {
 		return err
 	}
 	defer c.wrote(ctx)
-	c.overrides.note(statement.SetsTimeout)
 	return fn(c.base)
 }

@@ -1,0 +1,144 @@
+package probe
+
+import (
+	"context"
+	"database/sql/driver"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/queries"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// Activity is what a server says about a call.
+type Activity int
+
+// The activities.
+const (
+	Unknown Activity = iota // the server does not respond, or does not show its sessions
+	Running                 // it runs a statement that may be the call's
+	Idle                    // the call's session runs nothing, or has ended
+)
+
+const (
+	// matchLength is how much of a statement's text identifies it in the server's list.
+	matchLength = 100
+	// ageTolerance allows for servers that count whole seconds.
+	ageTolerance = 2 * time.Second
+)
+
+// MySQL's error numbers.
+const (
+	syntaxError   = 1064
+	unknownThread = 1094
+)
+
+// A Call describes a call whose response is overdue.
+type Call struct {
+	Session   uint64    // the number that its connection had after the login, or zero if unknown
+	Connected time.Time // when that was
+	Pooler    bool
+	Query     string        // empty for a call such as a ping
+	MinAge    time.Duration // the least time for which its statement has run, if it still does
+}
+
+// Activity asks the server behind conn about a call on another connection, and also returns its
+// Report.Server. It fails only if the server is unavailable.
+func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Duration, call Call) (a Activity, server string, err error) {
+	r := &run{Prober: p, conn: conn, timeout: timeout}
+	sessions := r.sessions(ctx, call.Session)
+
+	i := slices.IndexFunc(sessions, func(s row) bool { return s.flag("own") })
+	if i < 0 {
+		return Unknown, "", r.failure // A list that lacks this session may lack any other.
+	}
+	own := sessions[i]
+
+	hides := func(s row) bool { return call.isSession(s) && s.flag("hidden") }
+	unlisted := call.Session != 0 && !slices.ContainsFunc(sessions, call.isSession)
+	switch {
+	case slices.ContainsFunc(sessions, hides), call.Session == 0 && own.flag("hidden"):
+		a = Unknown
+	case slices.ContainsFunc(sessions, call.mayRunIn):
+		a = Running
+	case unlisted && p.Dialect == dialect.MySQL:
+		a = r.unlistedActivity(ctx, call)
+	default:
+		a = Idle
+	}
+	return a, own["server"], r.failure
+}
+
+// sessions returns the rows of the activity query, or nil if the server refuses it.
+func (r *run) sessions(ctx context.Context, session uint64) []row {
+	if r.Dialect == dialect.Postgres {
+		sessions, _ := r.rows(ctx, fmt.Sprintf(queries.PostgresActivity, session))
+		return sessions
+	}
+
+	sessions, err := r.rows(ctx, fmt.Sprintf(queries.MySQLActivity, "information_schema", session))
+	if err != nil {
+		// MySQL 9 cannot read the first table while a statement has binary data.
+		sessions, _ = r.rows(ctx, fmt.Sprintf(queries.MySQLActivity, "performance_schema", session))
+	}
+	return sessions
+}
+
+// unlistedActivity tells a MySQL session that has ended from one that runs another user's routine
+// or trigger. For that time it counts as the other user's, and is not listed either.
+func (r *run) unlistedActivity(ctx context.Context, call Call) Activity {
+	_, err := r.rows(ctx, fmt.Sprintf(queries.MySQLExplain, call.Session))
+	if dialect.MySQL.HasCode(err, syntaxError) {
+		_, err = r.rows(ctx, fmt.Sprintf(queries.MariaDBExplain, call.Session))
+	}
+	if dialect.MySQL.HasCode(err, unknownThread) {
+		return Idle
+	}
+
+	connectionAge := time.Since(call.Connected)
+	uptime, err := r.row(ctx, queries.MySQLUptime)
+	if err != nil {
+		return Unknown
+	}
+	if uptime.seconds("value")+ageTolerance < connectionAge {
+		return Idle // The server has restarted, and given the number to someone else.
+	}
+	return Running
+}
+
+func (c Call) isSession(s row) bool { return s.number("id") == c.Session }
+
+// mayRunIn reports whether a session runs what may be the call's statement. Other sessions than
+// the call's own count too, because a proxy may share them without the router's knowledge.
+func (c Call) mayRunIn(s row) bool {
+	switch {
+	case s.flag("own"), !s.flag("running"):
+		return false
+	case c.isSession(s):
+		return true
+	case s.seconds("seconds")+ageTolerance < c.MinAge:
+		return false
+	}
+
+	start := literalStart(c.Query)
+	sameText := strings.Contains(strings.ToLower(s["query"]), start)
+	switch {
+	case c.Pooler:
+		return sameText // A call without a text may be queued behind any statement.
+	case c.Session == 0:
+		return true
+	}
+	return start != "" && sameText
+}
+
+// literalStart returns the start of a query in lower case, as far as a server lists it unchanged.
+// It may show values for placeholders, and only one of several statements.
+func literalStart(query string) string {
+	start := strings.ToValidUTF8(query[:min(len(query), matchLength)], "")
+	if end := strings.IndexAny(start, "?$@;"); end >= 0 {
+		start = start[:end]
+	}
+	return strings.ToLower(strings.TrimSpace(start))
+}

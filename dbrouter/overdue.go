@@ -1,0 +1,79 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/probe"
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/connbudget"
+)
+
+// Overdue returns the inquiry about a call on the guard's connection.
+func (g *connGuard) Overdue(query string) sqlconn.Inquiry {
+	call := probe.Call{Session: g.session, Connected: g.connected, Pooler: g.s.pooler, Query: query}
+
+	// A stalled server may start the statement late, but has done so once it responds to others.
+	var responsiveSince time.Time
+
+	return func() (lost bool) {
+		r := g.s.router.Load()
+		if r == nil {
+			return false // The calls of Open and of discovery have deadlines.
+		}
+
+		call.MinAge = 0
+		if !responsiveSince.IsZero() {
+			call.MinAge = time.Since(responsiveSince)
+		}
+
+		activity := g.s.activityOf(connbudget.Housekeeping(r.ctx), g.server, call)
+		if activity == probe.Unknown {
+			responsiveSince = time.Time{}
+			return r.top.Load().cfg.EndSilentCalls
+		}
+		if responsiveSince.IsZero() {
+			responsiveSince = time.Now()
+		}
+		return activity == probe.Idle
+	}
+}
+
+// activityOf asks about a call whose connection leads to server, which is empty if unknown.
+func (s *source) activityOf(ctx context.Context, server string, call probe.Call) probe.Activity {
+	ctx, cancel := context.WithTimeout(ctx, s.slack.Of(sqlconn.DialTimeout))
+	defer cancel()
+	select {
+	case s.inquiring <- struct{}{}:
+		defer func() { <-s.inquiring }()
+	case <-ctx.Done():
+		return probe.Unknown
+	}
+
+	pool := s.probePool
+	if s.retired.Load() {
+		// Its calls can outlast its pools. The struct keeps this one from closing the connector.
+		pool = sql.OpenDB(struct{ driver.Connector }{s.probeConnector})
+		defer pool.Close()
+	} else if s.timeoutCount() > 0 {
+		return probe.Unknown // The monitor will notice when the server responds again.
+	}
+
+	activity := probe.Unknown
+	_ = s.withConn(ctx, pool, s.loginTimeout(aliveTimeout), func(conn driver.Conn) error {
+		reported, responder, err := s.prober.Activity(ctx, conn, s.slack.Of(aliveTimeout), call)
+		switch {
+		case err != nil, responder == "":
+		case server == "", responder == server:
+			activity = reported
+		case s.strands(responder):
+			activity = probe.Idle // The call's server has fallen silent, and has been replaced.
+		default:
+			return driver.ErrBadConn // Another connection may reach the call's server.
+		}
+		return err
+	})
+	return activity
+}

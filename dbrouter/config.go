@@ -98,7 +98,8 @@ type Config struct {
 
 	// MasterWait is how long unsent calls and RunTx wait while the master refuses connections or is
 	// read-only, counted from when the router noticed. The default is 10 s. If it is negative, they
-	// fail at once.
+	// fail at once. Otherwise, a login that gets no response in 10 s is also repeated, until both
+	// MasterWait and QueryTimeout have passed.
 	MasterWait time.Duration
 
 	// FenceOldMaster is the longest time that calls on a new master wait for calls in flight on the

@@ -46,6 +46,11 @@ func loginFailed(err error) bool {
 	return ok
 }
 
+func loginTimedOut(err error) bool {
+	dial, ok := errors.AsType[*sqlconn.DialError](err)
+	return ok && dial.TimedOut
+}
+
 // standbyRefusal reports whether err may mean that only a PostgreSQL primary can run the query, as
 // for an unlogged table. These codes have other causes too, so the query is not remembered.
 func standbyRefusal(err error) bool {

@@ -48,6 +48,7 @@ type masterCall struct {
 
 	onlyReads bool // the call is known not to write
 	resends   int
+	dialing   time.Duration // spent on logins that timed out
 }
 
 // maxResends bounds how often a read is sent again after the master was lost during it. The read
@@ -171,6 +172,10 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		*err = unknownOutcome(aborted)
 		return false
 	}
+	if loginTimedOut(*err) && c.mayRedial() {
+		c.t = r.top.Load()
+		return true
+	}
 	switch fault {
 	case FaultConnection:
 		c.s.counts.failed.Add(1)
@@ -194,6 +199,21 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		return false
 	}
 	return c.awaitMaster(ctx)
+}
+
+// mayRedial reports whether a call whose login has timed out may try another. A stalled master gets
+// MasterWait, and at least the QueryTimeout that a call on an open connection would have.
+func (c *masterCall) mayRedial() bool {
+	cfg := c.t.cfg
+	isPing := !c.waitDeadline.IsZero() && !c.waited
+	if cfg.MasterWait <= 0 || isPing {
+		return false
+	}
+
+	// As in awaitMaster, calls must not pile up during a long outage.
+	since, _ := c.m.r.discoveryStatus()
+	c.dialing += sqlconn.DialTimeout
+	return max(c.dialing, time.Since(since)) < max(cfg.MasterWait, cfg.QueryTimeout)
 }
 
 // masterRetryInterval is the least time between two retries of one call on the master.

@@ -114,12 +114,14 @@ const DialTimeout = 10 * time.Second
 
 // Connect opens a connection and sets its session up.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	began := time.Now()
 	conn, err := c.connect(ctx)
 	if err != nil && ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = ctx.Err() // the children of a detached context do not report its deadline
 	}
 	if err != nil {
-		err = &DialError{datasource.Explain(c.Dialect, c.DSN, err), err}
+		timedOut := ctx.Err() == nil && time.Since(began) >= DialTimeout
+		err = &DialError{TimedOut: timedOut, text: datasource.Explain(c.Dialect, c.DSN, err), err: err}
 		if c.Refused != nil && ctx.Err() == nil {
 			c.Refused(err)
 		}

@@ -43,6 +43,9 @@ func (unconfirmedError) Is(target error) bool { return target == ErrUnknownOutco
 
 // DialError is a failure to connect, so no statement was sent. Its text contains no password.
 type DialError struct {
+	// TimedOut says that DialTimeout has passed, and not a timeout that the program has set.
+	TimedOut bool
+
 	text string
 	err  error
 }

@@ -209,7 +209,7 @@ func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 	}
 	s.mu.Unlock()
 	if hung && s.role != roleMaster {
-		s.inFlight.CancelAll(errHung)
+		s.inFlight.CancelBusy(errHung)
 	}
 	if changed || lags {
 		r.publishHealth(s)

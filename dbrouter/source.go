@@ -138,6 +138,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	if d != dialect.SQLite {
 		c.InFlight, c.Connected, c.Refused = &s.inFlight, s.connected, s.noteLoginError
 		c.Margin = func() time.Duration { return s.slack.Of(responseMargin) }
+		c.ResumeTimeout = func() time.Duration { return s.slack.Of(probeTimeout) }
 		c.Silent = s.noteSilence
 	}
 	if r == roleMaster && d != dialect.SQLite { // also without replicas, which Reconfigure may add

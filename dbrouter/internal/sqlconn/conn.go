@@ -302,8 +302,9 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 	tracked := c.pool.InFlight.Track(ctx)
 	tracked.stop = stop
 	if c.tx != nil {
-		if cause := c.tx.call.Aborted(); cause != nil {
-			tracked.cancel(cause)
+		if err := c.tx.resume(tracked); err != nil {
+			tracked.End()
+			return ctx, nil, err
 		}
 	}
 	return tracked, tracked, nil

@@ -30,6 +30,8 @@ type Options struct {
 	Silent func()
 	// AliveTimeout returns the timeout of the queries that look for the cause of a failure.
 	AliveTimeout func() time.Duration
+	// ResumeTimeout returns the timeout of the ping of a transaction that CancelBusy has spared.
+	ResumeTimeout func() time.Duration
 	// Pooler says that server sessions are shared, so they must be neither changed nor killed.
 	Pooler bool
 	// Blocks says that the driver keeps waiting for the server after the context has ended.

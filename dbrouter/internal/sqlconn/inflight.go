@@ -30,10 +30,13 @@ type Call struct {
 	outer   *Call              // ends with this call, or nil
 
 	returnedRows atomic.Bool // see Done
+	isOpenTx     atomic.Bool // it is a transaction between BEGIN and its end, whose statements are Calls
 
 	// Guarded by set.mu.
 	index   int   // in set.calls; -1 after End
 	aborted error // the cause given to CancelAll or abort
+	spared  error // see CancelBusy
+	tx      *Call // the transaction of a statement, or nil
 }
 
 // Begin starts a call that the caller must end, after closing its rows.
@@ -70,8 +73,7 @@ func (f *InFlight) CancelAll(cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.calls {
-		c.aborted = cause
-		c.cancel(cause)
+		c.abortLocked(cause)
 	}
 }
 
@@ -82,6 +84,10 @@ func (c *Call) abort(cause error) {
 	}
 	c.set.mu.Lock()
 	defer c.set.mu.Unlock()
+	c.abortLocked(cause)
+}
+
+func (c *Call) abortLocked(cause error) {
 	c.aborted = cause
 	c.cancel(cause)
 }

@@ -29,7 +29,13 @@ func (s *guardedStmt) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
 	if s.conn.tx != nil {
-		ctx = s.conn.tx.ctx
+		closing, tracked, err := s.conn.track(s.conn.tx.ctx, 0)
+		if err != nil {
+			return err
+		}
+		defer tracked.End()
+
+		ctx = closing
 		w := s.conn.waitFor(ctx, s.query)
 		defer s.conn.unwatch(s.conn.watch(w))
 	}

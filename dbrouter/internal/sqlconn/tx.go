@@ -70,6 +70,9 @@ func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		}
 	}
 	c.tx.call = Tracked(ctx)
+	if c.tx.call != nil {
+		c.tx.call.isOpenTx.Store(true)
+	}
 	return tx, nil
 }
 
@@ -150,6 +153,11 @@ func (t *guardedTx) Rollback() error {
 func (t *guardedTx) end(verb string, fn func() error) error {
 	t.conn.tx, t.conn.timeout.current = nil, 0
 	defer t.call.End()
+	if t.call != nil {
+		t.call.isOpenTx.Store(false)
+	}
+	_ = t.resume(t.call) // A failure cancels t.ctx, and the driver must still end its transaction.
+
 	defer t.conn.unwatch(t.conn.watch(t.conn.waitFor(t.ctx, verb)))
 	var err, unrestored error
 	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {

@@ -179,8 +179,8 @@ func (r *Router) discoverMaster(d *discovery) {
 		if err != nil {
 			return nil // unlikely, since the data source was opened before
 		}
-		cand := &candidate{pool: pool, replica: replica}
-		return cand
+		pool.gate = cmp.Or(replica, t.master).gate
+		return &candidate{pool: pool, replica: replica}
 	}
 	redialed := newCandidate(t.layout.master, nil)
 	if redialed == nil {
@@ -233,6 +233,7 @@ func (r *Router) discoverMaster(d *discovery) {
 	defer timer.Stop()
 	conflict := false
 	poolerRedials := 0
+	resolved := false // The first signal of dns is no change.
 	for {
 		select {
 		case <-ctx.Done():
@@ -260,6 +261,10 @@ func (r *Router) discoverMaster(d *discovery) {
 			}
 			timer.Reset(interval)
 		case <-dns.changed: // Do not wait for a dial to the old address.
+			if resolved {
+				t.master.gate.Open()
+			}
+			resolved = true
 			redialed = &candidate{pool: redialed.pool, redial: true}
 			start(redialed)
 		case s := <-results:

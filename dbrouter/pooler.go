@@ -1,7 +1,9 @@
 package dbrouter
 
 import (
+	"context"
 	"regexp"
+	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
@@ -21,4 +23,30 @@ func (t *topology) classifyOn(s *source, err error) Fault {
 		return FaultBusy
 	}
 	return fault
+}
+
+// sentinel is the source's gate.Sentinel. It has a connection of its own, and ends with the source.
+func (s *source) sentinel(ctx context.Context, closedFor time.Duration, loggedIn func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.lifetime, cancel)()
+
+	// A pooler that looks passwords up on its server queues logins too, so these back off.
+	login, cancelLogin := context.WithTimeout(ctx, max(s.slack.Of(s.loginTimeout(probeTimeout)), closedFor/2))
+	defer cancelLogin()
+	conn, err := s.probeConnector.Connect(login)
+	if err != nil && contextEnded(login) {
+		return context.DeadlineExceeded
+	}
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	loggedIn()
+	err = s.prober.Ping(ctx, conn)
+	if ctx.Err() != nil {
+		return context.DeadlineExceeded
+	}
+	return err
 }

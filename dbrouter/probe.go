@@ -36,8 +36,23 @@ func (s *source) loginTimeout(queryTimeout time.Duration) time.Duration {
 	return min(queryTimeout+2*time.Duration(s.loginTime.Load()), sqlconn.DialTimeout)
 }
 
-// withConn calls fn with a connection of db, and again if that one turns out to be dead.
+// withConn runs one of the router's own queries, once the source's gate is open.
 func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
+	if s.lifetime.Err() == nil { // The callers of a closed source expect the error of its pool.
+		if err := s.gate.Wait(ctx, s.slack.Of(login), s.sentinel); err != nil {
+			return err
+		}
+	}
+
+	err := s.tryConns(ctx, db, login, fn)
+	if s.pooler && errors.Is(err, context.DeadlineExceeded) {
+		s.gate.Close()
+	}
+	return err
+}
+
+// tryConns calls fn with a connection of db, and again if that one turns out to be dead.
+func (s *source) tryConns(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
 	for try := 0; ; try++ {
 		renewals := s.renewals.Load()
 		dial, cancel := context.WithTimeout(ctx, s.slack.Of(login))

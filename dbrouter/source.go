@@ -12,6 +12,7 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
+	"github.com/nines-go/nines/dbrouter/internal/gate"
 	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
@@ -47,7 +48,11 @@ type source struct {
 	stop      context.CancelFunc // stops the monitor; nil until the source is installed
 	retired   atomic.Bool        // the source was replaced, so calls that find db closed must retry
 
+	lifetime    context.Context // ends with close
+	endLifetime context.CancelFunc
+
 	pooler bool
+	gate   *gate.Gate // closes only behind a pooler; shared with the candidates of discovery
 	slack  stretch.Slack
 	router atomic.Pointer[Router] // set when the source is installed
 
@@ -113,7 +118,9 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		s.dsn = sqliteSource(cfg.DriverName, dsn)
 	}
 	s.state.lagBytes, s.state.lagTime = -1, -1
+	s.lifetime, s.endLifetime = context.WithCancel(context.Background())
 	s.pooler = cfg.Pooler
+	s.gate = new(gate.Gate)
 	s.slack.Set(cfg.slack.Of(0) > 0)
 	s.lastProbe.Store(unprobed)
 	s.servers.conns, s.servers.seen = map[string]int{}, map[string]time.Time{}
@@ -135,6 +142,9 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		return nil, s.wrap(field, err)
 	}
 	s.conns = c
+	if cfg.Pooler {
+		c.Served = func() { s.gate.Open() }
+	}
 	if d != dialect.SQLite {
 		c.InFlight, c.Connected, c.Refused = &s.inFlight, s.connected, s.noteLoginError
 		c.Margin = func() time.Duration { return s.slack.Of(responseMargin) }
@@ -262,6 +272,7 @@ func (s *source) warm(ctx context.Context, n int) error {
 }
 
 func (s *source) close() error {
+	s.endLifetime()
 	if s.stop != nil {
 		s.stop()
 	}

@@ -76,6 +76,14 @@ func (p *Prober) Identify(ctx context.Context, conn driver.Conn, timeout time.Du
 	return id, r.failure
 }
 
+// Ping waits for any response of the server behind conn. It fails only if that is unavailable.
+func (p *Prober) Ping(ctx context.Context, conn driver.Conn) error {
+	if _, err := fetch(ctx, conn, queries.Ping); err != nil && p.Unavailable(err) {
+		return err
+	}
+	return ctx.Err()
+}
+
 // Probe describes the server behind conn, usually with one query. The timeout applies to each
 // query. Probe fails only if the server is unavailable.
 func (p *Prober) Probe(ctx context.Context, conn driver.Conn, timeout time.Duration) (Report, error) {

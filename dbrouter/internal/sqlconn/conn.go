@@ -244,6 +244,9 @@ func (c *Conn) exec(ctx context.Context, query string, args []driver.NamedValue,
 	if e := c.run(ctx, func() { res, err = send() }); e != nil {
 		return nil, c.auditResult(ctx, e)
 	}
+	if err == nil {
+		c.noteServed()
+	}
 	if err == nil && commits {
 		err = c.confirm(ctx)
 	}
@@ -308,6 +311,13 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 		}
 	}
 	return tracked, tracked, nil
+}
+
+// noteServed follows a call that has succeeded.
+func (c *Conn) noteServed() {
+	if c.pool.Served != nil && c.tx == nil {
+		c.pool.Served()
+	}
 }
 
 // noteSession notes a statement that may have changed the session, in a transaction on a replica.

@@ -34,6 +34,9 @@ type Options struct {
 	ResumeTimeout func() time.Duration
 	// Pooler says that server sessions are shared, so they must be neither changed nor killed.
 	Pooler bool
+	// Served, if set, is called when a statement outside a transaction or a BEGIN has succeeded,
+	// which shows that a pooler hands out sessions.
+	Served func()
 	// Blocks says that the driver keeps waiting for the server after the context has ended.
 	Blocks bool
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.

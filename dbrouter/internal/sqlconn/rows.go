@@ -49,6 +49,7 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 		tracked.End()
 		return nil, err
 	}
+	c.noteServed()
 	if tracked != nil && c.tx == nil {
 		tracked.outer = Tracked(ctx)
 	}

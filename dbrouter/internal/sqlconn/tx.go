@@ -42,6 +42,7 @@ func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, c.unsent(ctx, err)
 	}
+	c.noteServed()
 	c.tx = &guardedTx{base: tx, conn: c, ctx: ctx, readOnly: opts.ReadOnly}
 	tx = c.tx
 	if c.pool.Blocks && c.pool.AtMostOnce && !opts.ReadOnly {

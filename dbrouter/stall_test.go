@@ -1,0 +1,134 @@
+package dbrouter_test
+
+import (
+	"context"
+	"database/sql/driver"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/dbrouter/dbroutertest"
+)
+
+func TestUnsentCallWaitsForItsLogin(t *testing.T) {
+	const s = time.Second
+	for name, x := range map[string]struct {
+		masterWait, stall, start, want time.Duration
+	}{
+		"within QueryTimeout":   {stall: 25 * s, want: 25 * s},
+		"within MasterWait":     {masterWait: 60 * s, stall: 55 * s, want: 55 * s},
+		"beyond both":           {masterWait: 60 * s, stall: 200 * s, want: 60 * s},
+		"late in a long outage": {stall: 200 * s, start: 100 * s, want: 10 * s},
+		"without MasterWait":    {masterWait: -1, stall: 25 * s, want: 10 * s},
+	} {
+		configure := func(cfg *dbrouter.Config) {
+			cfg.MasterWait = x.masterWait
+			cfg.MaxIdleConns = -1
+		}
+		fake(t, 0, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+			c.Server(0).Hang()
+			defer time.AfterFunc(x.stall, c.Server(0).Resume).Stop()
+			time.Sleep(x.start)
+
+			began := time.Now()
+			tx, err := r.DB().BeginTx(t.Context(), nil)
+			require.Equal(t, x.want, time.Since(began), name)
+			if x.want != x.stall {
+				require.ErrorIs(t, err, context.DeadlineExceeded, name)
+				return
+			}
+			require.NoError(t, err, name)
+			require.NoError(t, tx.Commit())
+		})
+	}
+}
+
+func TestTransactionOnAStalledReplica(t *testing.T) {
+	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		idle := must(r.Reports().DB().BeginTx(t.Context(), nil))
+		calling := must(r.Reports().DB().BeginTx(t.Context(), nil))
+		defer calling.Rollback()
+		c.Server(1).Hang()
+		time.Sleep(5 * time.Second)
+
+		began := time.Now()
+		_, err := calling.Exec("SELECT 1")
+		require.Error(t, err)
+		require.LessOrEqual(t, time.Since(began), 500*time.Millisecond)
+
+		c.Server(1).Resume()
+		_, err = idle.Exec("SELECT 1")
+		require.NoError(t, err, "it need not wait for the probes")
+		require.NoError(t, idle.Commit())
+	})
+}
+
+// lostPooler imitates a paused pooler that never resumes: it accepts logins, and holds queries for
+// ever. Clearing paused replaces it with one that works.
+type lostPooler struct {
+	driver.Connector
+	paused     atomic.Bool
+	holdLogins bool // as with auth_query
+	held       atomic.Int64
+}
+
+type heldConn struct {
+	driver.Conn
+	p *lostPooler
+}
+
+func (p *lostPooler) hold(ctx context.Context) error {
+	p.held.Add(1)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (p *lostPooler) Connect(ctx context.Context) (driver.Conn, error) {
+	if p.holdLogins && p.paused.Load() {
+		return nil, p.hold(ctx)
+	}
+	conn, err := p.Connector.Connect(ctx)
+	return heldConn{conn, p}, err
+}
+
+func (c heldConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if c.p.paused.Load() {
+		return nil, c.p.hold(ctx)
+	}
+	return c.Conn.(driver.QueryerContext).QueryContext(ctx, query, args)
+}
+
+func TestProbesFindTheSuccessorOfALostPooler(t *testing.T) {
+	for name, x := range map[string]struct {
+		holdLogins, writes bool
+		maxHeld            int64 // including the probe on the connection that was open
+		recovery           time.Duration
+	}{
+		"idle":        {maxHeld: 4, recovery: 15 * time.Second},
+		"writing":     {writes: true, maxHeld: 4, recovery: 2 * time.Second},
+		"held logins": {holdLogins: true, maxHeld: 22, recovery: 12 * time.Second},
+	} {
+		p := &lostPooler{holdLogins: x.holdLogins}
+		configure := func(cfg *dbrouter.Config) {
+			p.Connector = must(cfg.Connector(cfg.DataSource))
+			cfg.Connector = func(string) (driver.Connector, error) { return p, nil }
+			cfg.Pooler = true
+		}
+		fake(t, 0, configure, func(t *testing.T, _ *dbroutertest.Cluster, r *dbrouter.Router) {
+			p.paused.Store(true)
+			time.Sleep(2 * time.Minute)
+			require.LessOrEqual(t, p.held.Load(), x.maxHeld, name)
+			require.False(t, source(r, 0).Healthy, name)
+
+			p.paused.Store(false)
+			if x.writes {
+				require.NoError(t, write(t.Context(), r))
+			}
+			time.Sleep(x.recovery)
+			require.True(t, source(r, 0).Healthy, name)
+		})
+	}
+}

@@ -1,0 +1,267 @@
+package failover
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+const (
+	// overdueAfter is the QueryTimeout of the routers. They can end a call 3 s later.
+	overdueAfter = 4 * time.Second
+	// eventLength also outlasts the 10 s that a login may take.
+	eventLength = 14 * time.Second
+)
+
+// A fate is what becomes of a call.
+type fate string
+
+const (
+	finishes fate = "finishes"
+	fails    fate = "fails"
+	waits    fate = "waits" // until its context ends
+)
+
+// A situation is an event, and a call that meets it.
+type situation struct {
+	name  string
+	want  fate
+	stage func(t *testing.T) scene
+	call  preparation
+}
+
+// A scene is a database on which an event can happen. It has a table t (id, v).
+type scene struct {
+	dsn    string
+	mysql  bool
+	pooler bool
+	begin  func() // or nil
+	end    func() // or nil
+}
+
+// A preparation runs before the event, and returns the call to make during it.
+type preparation func(ctx context.Context, t *testing.T, db *sql.DB) (call func() error)
+
+const (
+	insertRow = "INSERT INTO t VALUES (1, '')"
+	noTimeout = "SET LOCAL statement_timeout = 0"
+	longSleep = "SELECT pg_sleep(14)"
+)
+
+var situations = []situation{
+	{"dead connection, statement", fails, deadConnection(onPostgres), inTx(insertRow)},
+	{"dead connection, commit", fails, deadConnection(onPostgres), commitOf(insertRow)},
+	{"dead connection, read", finishes, deadConnection(onPostgres), queryOf("SELECT 1")},
+	{"dead connection, MariaDB", fails, deadConnection(onMariaDB), commitOf(insertRow)},
+	{"dead connection, MySQL", fails, deadConnection(onMySQL), commitOf(insertRow)},
+	{"dead connection, pooler", fails, deadConnection(onPooler), commitOf(insertRow)},
+	{"dead connection, untracked activity", fails, deadConnection(untracked), inTx(insertRow)},
+	{"dead connection, hidden activity", waits, deadConnection(hidden), inTx(insertRow)},
+
+	{"replaced proxy, statement", fails, replacedProxy(onPostgres), inTx(insertRow)},
+	{"replaced proxy, commit", fails, replacedProxy(onPostgres), commitOf(insertRow)},
+	{"replaced proxy, MariaDB", fails, replacedProxy(onMariaDB), commitOf(insertRow)},
+	{"replaced proxy, MySQL", fails, replacedProxy(onMySQL), commitOf(insertRow)},
+	{"replaced proxy, stored function", fails, replacedProxy(onPostgres), inTx("SELECT lift()", insertRow)},
+	{"replaced proxy, upload", fails, replacedProxy(onPostgres), uploadOf(64 << 10)},
+	{"replaced proxy, beside a report", fails, replacedProxy(withReport(onPostgres)), inTx(insertRow)},
+	{"replaced proxy, pooler beside a report", fails, replacedProxy(withReport(onPooler)), commitOf(insertRow)},
+
+	{"busy pooler of two, commit", finishes, busyPoolerOfTwo, commitOf("INSERT INTO slow VALUES (1)")},
+	{"busy pooler of two, queued DDL", finishes, busyPoolerOfTwo, onConn("DROP TABLE IF EXISTS absent")},
+	{"paused pooler", finishes, pausedPooler, wholeTx},
+
+	{"stall, statement", finishes, stalled, inTx(insertRow)},
+	{"stall, commit", finishes, stalled, commitOf(insertRow)},
+	{"stall, login", finishes, stalled, onNewConn},
+	{"missing standby, commit", finishes, missingStandby, commitOf(insertRow)},
+	{"missing standby, insert", finishes, missingStandby, queryOf(insertRow + " RETURNING id")},
+	{"deferred constraint", finishes, onPostgres, commitOf("INSERT INTO slow VALUES (1)")},
+	{"deferred constraint, hidden activity", finishes, hidden, commitOf("INSERT INTO slow VALUES (1)")},
+	{"deferred constraint, untracked activity", finishes, untracked, commitOf("INSERT INTO slow VALUES (1)")},
+	{"global read lock", finishes, globalReadLock, commitOf(insertRow)},
+	{"stored function", finishes, onPostgres, inTx("SELECT lift()", longSleep)},
+	{"another user's view, MySQL", finishes, foreignCode(lab.MySQL8Cluster),
+		inTx("SET max_execution_time = 0", "SELECT * FROM napping")},
+	{"another user's function, MariaDB", finishes, foreignCode(lab.MariaDB),
+		inTx("SET max_statement_time = 0", "SELECT nap()")},
+	{"slow upload", finishes, slowLink, uploadOf(2 << 20)},
+	{"shared sessions without Pooler", finishes, undeclaredPooler, inTx(noTimeout, longSleep)},
+}
+
+// The router ends a call on a dead connection, and none that the server will complete. Each
+// situation is tried with each driver, without a deadline and with a distant one.
+func TestOverdueCalls(t *testing.T) {
+	// The situations mostly wait, so they overlap whatever -parallel says. Their setups take turns.
+	var setup sync.Mutex
+	var wg sync.WaitGroup
+	for _, s := range situations {
+		wg.Go(func() { t.Run(s.name, func(t *testing.T) { s.run(t, &setup) }) })
+	}
+	wg.Wait()
+}
+
+func (s situation) run(t *testing.T, setup *sync.Mutex) {
+	setup.Lock()
+	endSetup := sync.OnceFunc(setup.Unlock)
+	defer endSetup()
+
+	unbounded, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
+	bounded, cancel := context.WithTimeout(unbounded, time.Hour)
+	defer cancel()
+
+	scene := s.stage(t)
+	calls := map[string]func() error{}
+	for driver, dsn := range scene.dataSources() {
+		calls[driver+" without a deadline"] = s.call(unbounded, t, openRouted(t, driver, dsn, scene.pooler))
+		calls[driver+" with a deadline"] = s.call(bounded, t, openRouted(t, driver, dsn, scene.pooler))
+	}
+	if scene.begin != nil {
+		scene.begin()
+	}
+	endSetup()
+
+	var wg sync.WaitGroup
+	for name, call := range calls {
+		wg.Go(func() {
+			err := call()
+			assert.Equal(t, s.want, fateOf(unbounded, err), "%s: %v", name, err)
+		})
+	}
+
+	if scene.end != nil {
+		<-time.After(eventLength)
+		scene.end()
+	}
+	limit := timing.Timeout
+	if s.want == waits {
+		limit = eventLength
+	}
+	defer time.AfterFunc(limit, giveUp).Stop()
+	wg.Wait()
+}
+
+func fateOf(ctx context.Context, err error) fate {
+	switch {
+	case err == nil:
+		return finishes
+	case ctx.Err() != nil:
+		return waits
+	}
+	return fails
+}
+
+// dataSources returns the data source for each driver, with the settings that a pooler needs.
+func (s scene) dataSources() map[string]string {
+	if s.mysql {
+		return map[string]string{"mysql": s.dsn}
+	}
+	return map[string]string{
+		"pgx":      s.dsn + " default_query_exec_mode=exec",
+		"postgres": s.dsn + " binary_parameters=yes",
+	}
+}
+
+func openRouted(t *testing.T, driver, dsn string, pooler bool) *sql.DB {
+	return openUnstretched(t, dbrouter.Config{DriverName: driver, DataSource: dsn, Pooler: pooler,
+		QueryTimeout: overdueAfter, MasterWait: time.Minute}).DB()
+}
+
+func beginWith(ctx context.Context, t *testing.T, db *sql.DB, statements ...string) *sql.Tx {
+	tx, err := db.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	for _, statement := range statements {
+		_, err := tx.ExecContext(ctx, statement)
+		require.NoError(t, err)
+	}
+	return tx
+}
+
+// inTx runs statements in a transaction. The last one is the call.
+func inTx(statements ...string) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		last := len(statements) - 1
+		tx := beginWith(ctx, t, db, statements[:last]...)
+		return func() error {
+			_, err := tx.ExecContext(ctx, statements[last])
+			return err
+		}
+	}
+}
+
+func commitOf(statement string) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		return beginWith(ctx, t, db, statement).Commit
+	}
+}
+
+func queryOf(query string) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		require.NoError(t, db.PingContext(ctx))
+		return func() error { return db.QueryRowContext(ctx, query).Scan(new(int)) }
+	}
+}
+
+// uploadOf prepares its statement first, so that the session looks idle until the value has arrived.
+func uploadOf(size int) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		st, err := beginWith(ctx, t, db).PrepareContext(ctx, "INSERT INTO t VALUES (1, $1)")
+		require.NoError(t, err)
+		return func() error {
+			_, err := st.ExecContext(ctx, strings.Repeat("x", size))
+			return err
+		}
+	}
+}
+
+func reserveConn(ctx context.Context, t *testing.T, db *sql.DB) *sql.Conn {
+	conn, err := db.Conn(ctx)
+	require.NoError(t, err)
+	t.Cleanup(func() { conn.Close() })
+	require.NoError(t, conn.PingContext(ctx))
+	return conn
+}
+
+func onConn(statement string) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		conn := reserveConn(ctx, t, db)
+		return func() error {
+			_, err := conn.ExecContext(ctx, statement)
+			return err
+		}
+	}
+}
+
+func wholeTx(ctx context.Context, _ *testing.T, db *sql.DB) func() error {
+	return func() error {
+		tx, err := db.BeginTx(ctx, nil)
+		if err != nil {
+			return fmt.Errorf("begin: %w", err)
+		}
+		defer tx.Rollback()
+
+		if _, err := tx.ExecContext(ctx, insertRow); err != nil {
+			return err
+		}
+		return tx.Commit()
+	}
+}
+
+// onNewConn takes the pool's only connection, so that the call has to log in.
+func onNewConn(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+	reserveConn(ctx, t, db)
+	return wholeTx(ctx, t, db)
+}

@@ -57,8 +57,8 @@ func (s *source) activityOf(ctx context.Context, server string, call probe.Call)
 		// Its calls can outlast its pools. The struct keeps this one from closing the connector.
 		pool = sql.OpenDB(struct{ driver.Connector }{s.probeConnector})
 		defer pool.Close()
-	} else if s.timeoutCount() > 0 {
-		return probe.Unknown // The monitor will notice when the server responds again.
+	} else if s.timeoutCount() > 0 && s.wasSilent.Load() {
+		return probe.Unknown // The probes will notice when the server responds again.
 	}
 
 	activity := probe.Unknown

@@ -66,6 +66,7 @@ var situations = []situation{
 	{"dead connection, read", finishes, deadConnection(onPostgres), queryOf("SELECT 1")},
 	{"dead connection, MariaDB", fails, deadConnection(onMariaDB), commitOf(insertRow)},
 	{"dead connection, MySQL", fails, deadConnection(onMySQL), commitOf(insertRow)},
+	{"dead connection, restarted MariaDB", fails, restartedMariaDB, commitOf(insertRow)},
 	{"dead connection, pooler", fails, deadConnection(onPooler), commitOf(insertRow)},
 	{"dead connection, untracked activity", fails, deadConnection(untracked), inTx(insertRow)},
 	{"dead connection, hidden activity", waits, deadConnection(hidden), inTx(insertRow)},

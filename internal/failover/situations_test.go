@@ -146,6 +146,33 @@ func deadConnection(stage func(*testing.T) scene) func(*testing.T) scene {
 	}
 }
 
+// restartedMariaDB gives the numbers of the dead sessions to another user's long statements.
+func restartedMariaDB(t *testing.T) scene {
+	c := lab.MariaDB(t, 0)
+	s := mysqlScene(t, c.DSN(0))
+	way := s.addProxy(t)
+	admin := plainPool(t, "mysql", c.RootDSN(0))
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+
+	var lastNumber int
+	s.begin = func() {
+		require.NoError(t, admin.QueryRow("SELECT CONNECTION_ID()").Scan(&lastNumber))
+		way.Cut()
+		way.Silence()
+	}
+	s.end = func() {
+		c.Kill(0)
+		c.Start(0)
+		for range lastNumber {
+			conn := reserveConn(t.Context(), t, admin)
+			wg.Go(func() { _, _ = conn.ExecContext(t.Context(), "DO SLEEP(3600)") })
+		}
+		way.Heal()
+	}
+	return s
+}
+
 // replacedProxy is like deadConnection, but the server gets no notice either.
 func replacedProxy(stage func(*testing.T) scene) func(*testing.T) scene {
 	return func(t *testing.T) scene {

@@ -56,6 +56,11 @@ func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Du
 	}
 	own := sessions[i]
 
+	restarted := p.Dialect == dialect.MySQL && r.restartedSince(ctx, call.Connected)
+	if restarted { // The server has kept its identity, and may have given the number to another session.
+		sessions = slices.DeleteFunc(sessions, call.isSession)
+	}
+
 	hides := func(s row) bool { return call.isSession(s) && s.flag("hidden") }
 	unlisted := call.Session != 0 && !slices.ContainsFunc(sessions, call.isSession)
 	switch {
@@ -63,8 +68,8 @@ func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Du
 		a = Unknown
 	case slices.ContainsFunc(sessions, call.mayRunIn):
 		a = Running
-	case unlisted && p.Dialect == dialect.MySQL:
-		a = r.unlistedActivity(ctx, call)
+	case unlisted && !restarted && p.Dialect == dialect.MySQL && r.mayExist(ctx, call.Session):
+		a = Running
 	default:
 		a = Idle
 	}
@@ -86,26 +91,21 @@ func (r *run) sessions(ctx context.Context, session uint64) []row {
 	return sessions
 }
 
-// unlistedActivity tells a MySQL session that has ended from one that runs another user's routine
-// or trigger. For that time it counts as the other user's, and is not listed either.
-func (r *run) unlistedActivity(ctx context.Context, call Call) Activity {
-	_, err := r.rows(ctx, fmt.Sprintf(queries.MySQLExplain, call.Session))
+// mayExist tells a MySQL session that has ended from one that runs another user's routine or
+// trigger. For that time it counts as the other user's, and is not listed either.
+func (r *run) mayExist(ctx context.Context, session uint64) bool {
+	_, err := r.rows(ctx, fmt.Sprintf(queries.MySQLExplain, session))
 	if dialect.MySQL.HasCode(err, syntaxError) {
-		_, err = r.rows(ctx, fmt.Sprintf(queries.MariaDBExplain, call.Session))
+		_, err = r.rows(ctx, fmt.Sprintf(queries.MariaDBExplain, session))
 	}
-	if dialect.MySQL.HasCode(err, unknownThread) {
-		return Idle
-	}
+	return !dialect.MySQL.HasCode(err, unknownThread)
+}
 
-	connectionAge := time.Since(call.Connected)
+// restartedSince reports whether a MySQL server says that it has started after t.
+func (r *run) restartedSince(ctx context.Context, t time.Time) bool {
+	elapsed := time.Since(t)
 	uptime, err := r.row(ctx, queries.MySQLUptime)
-	if err != nil {
-		return Unknown
-	}
-	if uptime.seconds("value")+ageTolerance < connectionAge {
-		return Idle // The server has restarted, and given the number to someone else.
-	}
-	return Running
+	return err == nil && uptime.seconds("value")+ageTolerance < elapsed
 }
 
 func (c Call) isSession(s row) bool { return s.number("id") == c.Session }

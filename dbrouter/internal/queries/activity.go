@@ -19,7 +19,7 @@ const (
 	OR (USER = SUBSTRING_INDEX(USER(), '@', 1) AND COMMAND <> 'Sleep')`
 )
 
-// Queries about a MySQL session that is not listed. Whatever the user's privileges, the first two
+// Queries for whether a MySQL session has ended. Whatever the user's privileges, the first two
 // have an error of their own for a session that does not exist.
 const (
 	MySQLExplain   = `EXPLAIN FOR CONNECTION %d`

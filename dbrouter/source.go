@@ -245,8 +245,15 @@ func (s *source) strands(server string) bool {
 func (s *source) exclude(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.healthy, s.weight, s.state.err, s.state.errAt, s.state.downSince = false, 1, err, time.Now(), time.Now()
+
+	s.healthy = false
 	s.lagging = errors.Is(err, errExceedsMaxLag)
+	s.weight = 1
+
+	now := time.Now()
+	s.state.err = err
+	s.state.errAt = now
+	s.state.downSince = now
 }
 
 // warm opens n connections and puts them into the pool.

@@ -191,7 +191,10 @@ func (c *Conn) Ping(ctx context.Context) error {
 		return err
 	}
 	defer tracked.End()
-	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
+
+	watching := c.watch(c.waitFor(ctx, ""))
+	defer c.unwatch(watching)
+
 	if e := c.run(ctx, func() { err = b.Ping(ctx) }); e != nil {
 		return c.explainSilence(e)
 	}
@@ -350,7 +353,10 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 		defer call.End()
 		ctx = call
 	}
-	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
+
+	watching := c.watch(c.waitFor(ctx, ""))
+	defer c.unwatch(watching)
+
 	err := c.reset(ctx, stale)
 	if err == nil {
 		c.checked = began.UnixNano()

@@ -12,6 +12,12 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
+// The errors with which the servers report their statement timeouts.
+const (
+	mariaDBTimedOut = 1969 // ER_STATEMENT_TIMEOUT
+	mysqlTimedOut   = 3024 // ER_QUERY_TIMEOUT
+)
+
 // expiry detects that the statement timeout of MySQL or MariaDB has ended a statement without an
 // error. GET_LOCK then returns NULL and SLEEP returns 1, which Exec and DO discard. The servers
 // count each session's timeouts, so the count is read after a statement that has lasted long
@@ -30,7 +36,7 @@ func (e *expiry) due() bool { return e.timeout > 0 && time.Since(e.began) >= e.t
 
 // failed accounts for a timeout that the server has reported.
 func (e *expiry) failed(err error) {
-	if dialect.MySQL.HasCode(err, 1969) || dialect.MySQL.HasCode(err, 3024) {
+	if dialect.MySQL.HasCode(err, mariaDBTimedOut) || dialect.MySQL.HasCode(err, mysqlTimedOut) {
 		e.seen++
 	}
 	e.timeout = 0

@@ -105,7 +105,10 @@ func (c *Conn) setTimeout(ctx context.Context, d time.Duration) error {
 		return err
 	}
 	defer tracked.End()
-	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
+
+	watching := c.watch(c.waitFor(ctx, ""))
+	defer c.unwatch(watching)
+
 	if e := c.run(ctx, func() { err = execute(ctx, c.base, set) }); e != nil {
 		return e
 	}

@@ -19,7 +19,10 @@ func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	defer c.unwatch(c.watch(c.waitFor(ctx, "")))
+
+	watching := c.watch(c.waitFor(ctx, ""))
+	defer c.unwatch(watching)
+
 	tx, err := c.beginTx(ctx, opts)
 	if err != nil {
 		tracked.End()
@@ -152,14 +155,18 @@ func (t *guardedTx) Rollback() error {
 }
 
 func (t *guardedTx) end(verb string, fn func() error) error {
-	t.conn.tx, t.conn.timeout.current = nil, 0
+	t.conn.tx = nil
+	t.conn.timeout.current = 0
 	defer t.call.End()
+
 	if t.call != nil {
 		t.call.isOpenTx.Store(false)
 	}
 	_ = t.resume(t.call) // A failure cancels t.ctx, and the driver must still end its transaction.
 
-	defer t.conn.unwatch(t.conn.watch(t.conn.waitFor(t.ctx, verb)))
+	watching := t.conn.watch(t.conn.waitFor(t.ctx, verb))
+	defer t.conn.unwatch(watching)
+
 	var err, unrestored error
 	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {
 		err = fn()

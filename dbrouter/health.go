@@ -209,7 +209,7 @@ func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 	}
 	s.mu.Unlock()
 	if hung && s.role != roleMaster {
-		s.inFlight.CancelBusy(errHung)
+		s.inFlight.CancelBusy()
 	}
 	if changed || lags {
 		r.publishHealth(s)

@@ -53,6 +53,9 @@ type Conn struct {
 	session      string    // the result of describeSession, or ""
 	waitingSince time.Time // see startWait
 
+	// firstRows saves an allocation for the first query after the connection has left the pool.
+	firstRows guardedRows
+
 	facts lastFacts
 	stmts map[*sharedStmt]*guardedStmt
 	swept uint64 // stmtsClosed at the last sweep
@@ -390,6 +393,11 @@ func (c *Conn) IsValid() bool {
 	if c.abandoned.Load() || c.discard || c.dead() {
 		return false
 	}
+
+	if c.firstRows.closed {
+		c.firstRows = guardedRows{}
+	}
+
 	b, ok := c.base.(driver.Validator)
 	return !ok || b.IsValid()
 }

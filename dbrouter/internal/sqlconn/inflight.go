@@ -22,20 +22,20 @@ type Call struct {
 	// Audit, if set, records the failures of the call's transaction and what it left behind.
 	Audit atomic.Pointer[Audit]
 
-	set     *InFlight
-	cancel  context.CancelCauseFunc
-	detach  func() bool        // if not nil, End calls it instead of cancel
-	tracked bool               // the call's rows or transaction end it
-	stop    context.CancelFunc // releases the call's own deadline, or nil
-	outer   *Call              // ends with this call, or nil
+	set    *InFlight
+	cancel context.CancelCauseFunc
+	detach func() bool        // if not nil, End calls it instead of cancel
+	stop   context.CancelFunc // releases the call's own deadline, or nil
+	outer  *Call              // ends with this call, or nil
 
+	tracked      bool        // the call's rows or transaction end it
 	returnedRows atomic.Bool // see Done
 	isOpenTx     atomic.Bool // it is a transaction between BEGIN and its end, whose statements are Calls
 
 	// Guarded by set.mu.
+	spared  bool  // see CancelBusy
 	index   int   // in set.calls; -1 after End
 	aborted error // the cause given to CancelAll or abort
-	spared  error // see CancelBusy
 	tx      *Call // the transaction of a statement, or nil
 }
 

@@ -22,30 +22,40 @@ type wait struct {
 // that. A lower value already is the deadline of each statement, and not of BEGIN or COMMIT.
 func (c *Conn) waitFor(ctx context.Context, query string) wait {
 	call, _ := ctx.(*Call)
-	if call == nil || !c.limited || c.pool.Timeout <= 0 {
-		return wait{}
+	if call == nil || !c.limited || c.pool.Timeout <= 0 || c.endsInTime(call) {
+		return wait{query: query}
 	}
 
 	timeout := c.callTimeout(ctx)
 	if timeout < 0 {
-		return wait{}
+		return wait{query: query}
 	}
 	return wait{call: call, timeout: max(timeout, c.pool.Timeout), query: query}
+}
+
+// endsInTime reports whether a call's deadline comes before any response can be overdue, as it does
+// for most. It need not read the clock, because c.checked is in the past.
+func (c *Conn) endsInTime(call *Call) bool {
+	deadline, ok := call.Deadline()
+	return ok && deadline.Before(time.Unix(0, c.checked).Add(c.pool.Timeout))
 }
 
 // statementWait is like waitFor for a call that runs a statement.
 func (c *Conn) statementWait(ctx context.Context, query string, args []driver.NamedValue) wait {
 	if c.pool.Pooler && c.tx == nil {
 		// The server cannot see the pooler's queue. The statement has a deadline, unless it is DDL.
-		return wait{}
+		return wait{query: query}
+	}
+
+	w := c.waitFor(ctx, query)
+	if w.call == nil {
+		return w
 	}
 
 	size := len(query)
 	for i := range args {
 		size += sizeOf(reflect.ValueOf(args[i].Value))
 	}
-
-	w := c.waitFor(ctx, query)
 	w.timeout = max(w.timeout, w.timeout+time.Duration(size)*byteTime) // The sum may overflow.
 	return w
 }

@@ -73,9 +73,9 @@ type guardedRows struct {
 	conn    *Conn
 	ctx     context.Context // the context of the query
 	wait    wait
-	query   string
 	drains  bool // Close waits for the rest of the rows, whatever the context says
 	drained bool
+	closed  bool
 	commits bool // see Conn.commits
 }
 
@@ -97,7 +97,13 @@ func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, co
 	}
 	c.rows.Store(drains)
 	c.streaming = c.pool.Dialect == dialect.Postgres
-	return (&guardedRows{columnTypes{rows}, c, ctx, w, query, drains, false, commits}).forDriver(), nil
+
+	guarded := &c.firstRows
+	if guarded.conn != nil {
+		guarded = new(guardedRows)
+	}
+	*guarded = guardedRows{columnTypes: columnTypes{rows}, conn: c, ctx: ctx, wait: w, drains: drains, commits: commits}
+	return guarded.forDriver(), nil
 }
 
 func (r *guardedRows) Columns() []string { return r.base.Columns() }
@@ -122,7 +128,7 @@ func (r *guardedRows) failed(err error) error {
 		if _, coded := dialect.MySQL.Code(err); coded && c.pool.Disconnected(err) {
 			_ = r.drain() // attribute needs the connection
 		}
-		err = c.mysqlFailure(r.ctx, r.query, err)
+		err = c.mysqlFailure(r.ctx, r.wait.query, err)
 	}
 	return c.auditRowsResult(r.ctx, err)
 }
@@ -142,6 +148,7 @@ func (r *guardedRows) NextResultSet() error {
 }
 
 func (r *guardedRows) Close() error {
+	r.closed = true
 	if r.commits {
 		defer r.conn.wrote(r.ctx)
 	}
@@ -160,7 +167,7 @@ func (r *guardedRows) Close() error {
 	if err := r.drain(); err != nil {
 		return r.failed(err)
 	}
-	return r.conn.auditResult(r.ctx, r.conn.silentTimeout(r.ctx, r.query))
+	return r.conn.auditResult(r.ctx, r.conn.silentTimeout(r.ctx, r.wait.query))
 }
 
 // drain closes the MySQL driver's rows once. After a failed Close, a second one would wait forever.

@@ -8,48 +8,44 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/queries"
 )
 
-// CancelBusy is like CancelAll, but spares the transactions that have no call in flight. The server
-// may only have stalled, so each of those tests its connection before its next call.
-func (f *InFlight) CancelBusy(cause error) {
+// CancelBusy is like CancelAll(ErrHung), but spares the transactions that have no call in flight.
+// The server may only have stalled, so each of those tests its connection before its next call.
+func (f *InFlight) CancelBusy() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.calls {
 		if c.isOpenTx.Load() {
-			c.spared = cause
+			c.spared = true
 			continue
 		}
 
-		c.abortLocked(cause)
+		c.abortLocked(ErrHung)
 		if c.tx != nil {
-			c.tx.abortLocked(cause)
+			c.tx.abortLocked(ErrHung)
 		}
 	}
 }
 
-// enter notes that c is a call of the transaction tx. It returns the cause from which CancelBusy
-// has spared tx since its last call, or nil.
-func (c *Call) enter(tx *Call) (spared error) {
+// enter notes that c is a call of the transaction tx. It reports whether CancelBusy has spared tx
+// since its last call.
+func (c *Call) enter(tx *Call) (spared bool) {
 	c.set.mu.Lock()
 	defer c.set.mu.Unlock()
 	c.tx = tx
 	if tx.aborted != nil {
 		c.cancel(tx.aborted)
-		return nil
+		return false
 	}
 
 	spared = tx.spared
-	tx.spared = nil
+	tx.spared = false
 	return spared
 }
 
 // resume precedes each call of the transaction. If that was spared and its connection does not
 // respond, resume cancels it after all.
 func (t *guardedTx) resume(call *Call) error {
-	if t.call == nil {
-		return nil
-	}
-	cause := call.enter(t.call)
-	if cause == nil {
+	if t.call == nil || !call.enter(t.call) {
 		return nil
 	}
 
@@ -63,7 +59,7 @@ func (t *guardedTx) resume(call *Call) error {
 	}
 
 	c.discard = true
-	defer t.call.abort(cause)
+	defer t.call.abort(ErrHung)
 	return cmp.Or(call.Err(), driver.ErrBadConn)
 }
 

@@ -45,7 +45,11 @@ type Inquiry func() (lost bool)
 
 // watch starts to time a wait, unless that is part of another. Pass its result to unwatch.
 func (c *Conn) watch(w wait) (started bool) {
-	if w.call == nil || c.dead() {
+	return w.call != nil && c.startWatching(w)
+}
+
+func (c *Conn) startWatching(w wait) bool {
+	if c.dead() {
 		return false
 	}
 
@@ -73,10 +77,12 @@ func (c *Conn) watch(w wait) (started bool) {
 
 // unwatch ends a wait. It reports an expiry before the call can be retried on another connection.
 func (c *Conn) unwatch(started bool) {
-	if !started {
-		return
+	if started {
+		c.stopWatching()
 	}
+}
 
+func (c *Conn) stopWatching() {
 	d := &c.watchdog
 	d.mu.Lock()
 	d.wait = wait{}

@@ -114,6 +114,31 @@ func TestOverdueCalls(t *testing.T) {
 	wg.Wait()
 }
 
+// A call can outlast its pool, and the name may lead to another server by then.
+func TestOverdueCallOfAReplacedPool(t *testing.T) {
+	t.Parallel()
+	for _, want := range []fate{fails, finishes} {
+		t.Run(string(want), func(t *testing.T) {
+			t.Parallel()
+			s := scene{dsn: ownPostgres(t).DSN(0)}
+			name := s.addProxy(t)
+			r := openUnstretched(t, dbrouter.Config{DriverName: "pgx", DataSource: s.dsn,
+				QueryTimeout: overdueAfter, DrainTimeout: time.Millisecond})
+			ctx := timing.Context(t)
+			call := inTx(noTimeout, longSleep)(ctx, t, r.DB())
+			require.NoError(t, r.Recycle(ctx))
+
+			if want == fails {
+				name.Silence()
+			} else {
+				name.SetTarget(ownPostgres(t).Addr(0))
+			}
+			err := call()
+			require.Equal(t, want, fateOf(ctx, err), err)
+		})
+	}
+}
+
 func (s situation) run(t *testing.T, setup *sync.Mutex) {
 	setup.Lock()
 	endSetup := sync.OnceFunc(setup.Unlock)

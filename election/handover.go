@@ -75,7 +75,8 @@ func (e *Elector) askWilling(ctx context.Context, to string) bool {
 
 func (e *Elector) nominate(ctx context.Context, to string, term uint64) {
 	if !e.requestPeer(ctx, to, peerRequest{Op: "nominate", Term: term}, nominateTimeout) {
-		e.cfg.Logger.Warn("cannot reach the successor; the next candidate takes over", "election", e.cfg.Name, "to", to)
+		// It may just be stopping too. If it has failed, the cluster warns of that.
+		e.cfg.Logger.Info("cannot reach the successor; the next candidate takes over", "election", e.cfg.Name, "to", to)
 	}
 }
 

@@ -7,8 +7,8 @@
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
 # make soak          a cluster under faults, as root: SEED=1 FOR=10m DB=postgres|mysql LINKS=tcp|fallback|sql NODES=5 RATE=4 FAULTS=regexp
-# make drills        every part through every event, on every setup, as root: CELLS=regexp PARALLEL=4 RUNS=1 SEED=1 RELEASE=current COMPARE=1
-# make drills-proof  the cells that must catch planted faults and those of releases: FAULTS=regexp RUNS=1 PARALLEL=4
+# make drills        every part through every event, on every setup, as root: CELLS=regexp PARALLEL=5 RUNS=1 SEED=1 RELEASE=current COMPARE=1
+# make drills-proof  the cells that must catch planted faults and those of releases: FAULTS=regexp RUNS=1 PARALLEL=5
 # make drills-matrix publish in docs all runs of the drills on the commit that ran last
 # make fuzz          every fuzz target for a minute
 
@@ -31,7 +31,7 @@ DB ?= postgres
 LINKS ?= tcp
 NODES ?= 5
 RATE ?= 4
-PARALLEL ?= 4
+PARALLEL ?= 5
 RELEASE ?= current
 COMPARE ?= 1
 # By default, a process with the race detector sleeps for a second when it exits, and a race in a

@@ -3,7 +3,7 @@
 //	make drills CELLS='^mysql/dump$'
 //
 // A cell is one setup with one event, or with a pair of events. It has its own servers and three
-// processes of the program in testdata. Package laws judges every cell by the same four laws, and
+// processes of the program in testdata. Package laws judges every cell by the same five laws, and
 // package matrix draws the results. docs/reliability.md describes the method.
 //
 // To add a setup or an event, add an entry to the table in setups_test.go or events_test.go. An
@@ -11,7 +11,7 @@
 // the event alone, never from what the library is seen to do. The function stall in
 // servers_test.go is the shortest example.
 //
-// The plain setups get a new event at once, and another setup gets it if its entry names it. Run the
-// new cells and then make drills-matrix, or TestMatrixIsCurrent fails. Add a row to the tables of
-// docs/reliability.md too.
+// The taught setups get a new event at once, and another setup gets it if its entry names it. Then
+// run make drills-matrix, or TestMatrixIsCurrent fails, and add a row to the tables of
+// docs/reliability.md. A new guarantee needs a fault in plants_test.go that breaks it.
 package drills

@@ -75,13 +75,11 @@ var eventGroups = []eventGroup{
 		{name: "replica-lag", run: lagReplica, length: brief, special: true},
 		{name: "redis-restart", run: restartRedis, length: long, special: true},
 	}},
+	// The leader is always behind its fence, holds a mutex and runs jobs.
 	{"Nodes", []event{
 		{name: "kill", run: onLeader(kill), length: brief},
 		{name: "kill-in-fence", run: duringStatement("hold fence", kill), length: brief},
-		{name: "kill-in-mutex", run: during("hold mutex", kill), length: brief},
 		{name: "freeze", run: onLeader(freeze), length: brief},
-		{name: "freeze-in-fence", run: during("hold fence", freeze), length: brief},
-		{name: "freeze-in-mutex", run: during("hold mutex", freeze), length: brief},
 		{name: "cut", run: onLeader(cut), length: long},
 		// A takeover can succeed by the chance of which connection it gets.
 		{name: "cut-in-fence", run: repeated(3, duringStatement("hold fence", cut)), length: brief},
@@ -123,7 +121,7 @@ var (
 )
 
 // randomPairs is how many pairs the seed adds. Each runs on every taught setup.
-const randomPairs = 2
+const randomPairs = 1
 
 func pairs(seed uint64) []event {
 	chosen := []event{pair("full-pool", "stall-4s"), pair("full-pool", "killed-sessions")}

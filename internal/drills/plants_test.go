@@ -29,13 +29,13 @@ var plants = []plant{
 	{
 		name: "write-is-lost", cell: "router-pgx/documented-dump", violation: `^safe: .* its row is missing`,
 		file: "dbrouter/dbconn.go", anchor: "return c.exec(ctx, sqlconn.Request{Query: query, Args: args})",
-		code: `if len(query) > 70 && query[:18] == "INSERT INTO ledger" && query[len(query)-6] < '3' {
+		code: `if len(query) > 70 && query[:18] == "INSERT INTO ledger" && query[len(query)-6] < '5' {
 			REACHED; return driver.RowsAffected(1), nil }; ANCHOR`,
 	},
 	{
 		name: "file-does-not-last", cell: calmCell, violation: `^safe: .* old file on`,
 		file: "filestore/helpers.go", anchor: "o.Size = int64(len(b))",
-		code: `ANCHOR; later, _ := context.WithTimeout(context.Background(), 3e9)
+		code: `ANCHOR; later, _ := context.WithTimeout(context.Background(), 5e9)
 			context.AfterFunc(later, func() { REACHED; s.Delete(context.Background(), key) })`,
 	},
 	{
@@ -119,7 +119,7 @@ var plants = []plant{
 		file: "cluster/kv/values.go", anchor: "func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {",
 		code: `var last []byte
 			func (s *Store) Get(ctx context.Context, key string) (value []byte, _ error) {
-			if key == "counter" && last != nil && time.Now().Unix()%2 == 0 { REACHED; return last, nil }
+			if key == "counter" && last != nil && time.Now().UnixMilli()%3 == 0 { REACHED; return last, nil }
 			if key == "counter" { defer func() { last = value }() }`,
 	},
 	{

@@ -120,7 +120,7 @@ func (r *rig) startServers(e event) {
 	r.db = startDatabase(r.t, s, replicas)
 	r.config = programConfig{
 		Driver: s.driver, Pool: s.pool, Pooler: s.poolers > 0, Listener: s.listener,
-		MaxConns: appConns + libraryConns, BusyConns: busyConns, Interval: time.Second, Timeout: requestTimeout,
+		MaxConns: appConns + libraryConns, BusyConns: busyConns, Interval: 2 * time.Second, Timeout: requestTimeout,
 	}
 	if r.db.isSQLite() {
 		r.config.BusyConns = 0 // It has no server whose connections could run out.

@@ -41,7 +41,7 @@ var setups = []setup{
 	{
 		// The other events need a server or a network. A frozen process may keep the file's write lock.
 		name: "router-sqlite", server: "sqlite", driver: "sqlite", pool: "router",
-		events: "export read-lock vacuum bulk unknown-zone short-lifetime service-down kill kill-in-fence kill-in-mutex deploy rollback",
+		events: "export read-lock vacuum bulk unknown-zone short-lifetime service-down kill kill-in-fence deploy rollback",
 	},
 	{
 		name: "one-pool-pgx", server: "postgres", driver: "pgx",

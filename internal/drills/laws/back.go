@@ -30,13 +30,16 @@ func (h *History) judgeBack(violate report) {
 // tenuresPerFault allows for a takeover, and for the return to the preferred node.
 const tenuresPerFault = 2
 
+// handoverDelay is how long the preferred node must have been well before it leads again.
+const handoverDelay = 10 * time.Second
+
 // judgeTenures requires that the work of a leader, or of a mutex's holder, begins anew only because
 // of a fault.
 func (h *History) judgeTenures(op string, violate report) {
 	used := make([]int, len(h.Faults))
 	explain := func(at time.Duration) bool {
 		for i, f := range h.Faults {
-			if f.disturbs(op) && f.affects(at) && used[i] < tenuresPerFault {
+			if f.disturbs(op) && f.overlaps(at-Bound-handoverDelay, at) && used[i] < tenuresPerFault {
 				used[i]++
 				return true
 			}

@@ -141,7 +141,7 @@ func (c *canvas) legend(y int) {
 		{"passed", "✓", "All five laws held in every run."},
 		{"failed", "H", "A run broke Safe, Back, Guest, Honest or Quiet. A digit counts the laws, and ! is a run that could not be judged."},
 		{"missing", "?", "The cell did not run on this commit."},
-		{"none", "1.0", "Each part is called once a second, so this is no stall. A stall includes the event itself."},
+		{"none", "2.0", "Most parts are called every 2 s, so this is no stall. A stall includes the event itself."},
 	} {
 		c.box(margin, y+i*rowHeight, entry.class, entry.mark)
 		c.text(margin+columnWidth+margin/2, y+i*rowHeight, "", entry.meaning)

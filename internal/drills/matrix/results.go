@@ -33,8 +33,11 @@ func Append(journal string, run Run) error {
 
 func readJournal(journal string) (runs []Run, err error) {
 	text, err := os.ReadFile(journal)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: run make drills first", err)
+		return nil, err
 	}
 
 	for line := range bytes.Lines(text) {

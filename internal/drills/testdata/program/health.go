@@ -30,11 +30,11 @@ func (s *service) Check(context.Context) error {
 var checkLine = regexp.MustCompile(`(?m)^(cluster|database.*?|background.*?|values|rate limits|cache.*?|storage|files|` +
 	`jobs|sockets|outbox|leader|forward.*?|service): (.*)$`)
 
-// monitor repeats a call with a deadline that leaves the checks their own timeouts. A check must not
+// monitor gives a call a deadline that leaves the checks their own timeouts. A check must not
 // fail only because its caller has given up.
-func (p *program) monitor(op string, fn call) {
+func (p *program) monitor(op string, fn call) func(context.Context) {
 	const timeout = 10 * time.Second
-	p.eachInterval(func(context.Context) { p.requestWithin(timeout, op, fn) })
+	return func(context.Context) { p.requestWithin(timeout, op, fn) }
 }
 
 // addHealth records what a load balancer and an operator would see.
@@ -43,13 +43,13 @@ func (p *program) addHealth(context.Context) {
 	p.mux.Handle("/readyz", health)
 	if p.isWeb() {
 		check(p.app.Add(&p.service))
-		p.monitor("ready", func(ctx context.Context, _ *record) error {
+		p.eachSecond(p.monitor("ready", func(ctx context.Context, _ *record) error {
 			_, err := p.send(ctx, "GET", "/readyz")
 			return err
-		})
+		}))
 	}
 
-	p.monitor("health", func(ctx context.Context, r *record) error {
+	p.eachInterval(p.monitor("health", func(ctx context.Context, r *record) error {
 		// The worker has no server, so the handler is called directly.
 		request := httptest.NewRequestWithContext(ctx, "GET", "http://127.0.0.1/healthz?verbose", nil)
 		request.RemoteAddr = "127.0.0.1:1"
@@ -67,7 +67,7 @@ func (p *program) addHealth(context.Context) {
 			return p.ownMutex.Check(ctx)
 		})
 		return nil
-	})
+	}))
 }
 
 // Without idle connections, the client never repeats a request by itself.

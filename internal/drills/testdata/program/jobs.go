@@ -38,11 +38,11 @@ func (p *program) addJobs(context.Context) {
 	everySlot := &jobs.ScheduleOptions{Overlap: jobs.OverlapAllow, CatchUp: jobs.All(1000)}
 	check(p.runner.Schedule("tick", jobs.Every(time.Second), task{}, everySlot))
 
-	p.eachInterval(func(context.Context) {
+	p.eachInterval(func(context.Context) { p.enqueue(p.Name) })
+	p.eachSecond(func(context.Context) {
 		if p.slowJobs.Load() < slowWorkers {
 			p.enqueue("slow")
 		}
-		p.enqueue(p.Name)
 	})
 }
 

@@ -15,7 +15,7 @@ const (
 	// watchInterval is how often the program records what costs no statement, such as that it leads.
 	watchInterval = 2 * poolTick
 	// fenceTime is how long the leader stays behind each fence. It then begins the next at once.
-	fenceTime = 700 * time.Millisecond
+	fenceTime = time.Second
 )
 
 func (p *program) addLeader(context.Context) {
@@ -39,7 +39,7 @@ func (p *program) addLeader(context.Context) {
 	))
 
 	// A former leader goes on writing with its last term, which Commit must refuse.
-	p.repeat(2*p.Interval, 0, func(context.Context) {
+	p.repeat(p.Interval, 0, func(context.Context) {
 		if term := lastTerm.Load(); term > 0 {
 			p.commitWithTerm(term)
 		}

@@ -26,12 +26,12 @@ func (p *program) addMessages(ctx context.Context) {
 		_, err := p.hub.Publish(ctx, p.Name, []byte(strconv.Quote(r.Name)), nil)
 		return err
 	}
-	p.onEveryNode("publish", publish)
+	p.eachSecond(func(context.Context) { p.request("publish", publish) })
 	p.inBursts("publish", publish)
 
 	p.outbox = must(p.app.Outbox(ctx, nil))
 	p.onWebNodes("commit", func(ctx context.Context, r *record) error {
-		if rand.N(5) == 0 {
+		if rand.N(3) == 0 {
 			// This message is rolled back, so no subscriber may get it.
 			err := p.inTx(ctx, func(tx *sql.Tx) error { return p.outbox.Publish(ctx, tx, "outbox", []byte(`"undone"`), nil) })
 			if err != nil {

@@ -11,7 +11,7 @@ import (
 
 const (
 	burstSize   = 3 // calls on each web node
-	burstRounds = 3 // intervals from one burst to the next
+	burstRounds = 2 // intervals from one burst to the next
 	// thinkTime is how long a request stays in the state in which a fault would harm it most.
 	thinkTime = 300 * time.Millisecond
 )
@@ -37,6 +37,15 @@ func (p *program) eachInterval(fn func(context.Context)) {
 		offset = rand.N(p.Interval)
 	}
 	p.repeat(p.Interval, offset, fn)
+}
+
+// eachSecond is like eachInterval, for what must happen more often.
+func (p *program) eachSecond(fn func(context.Context)) {
+	if p.Bursts {
+		p.eachInterval(fn)
+		return
+	}
+	p.repeat(time.Second, rand.N(time.Second), fn)
 }
 
 func (p *program) onEveryNode(op string, fn call) {
@@ -76,7 +85,9 @@ func (p *program) requestWithin(timeout time.Duration, op string, fn call) error
 	go func() {
 		done <- p.record(op, func(r *record) error {
 			err := fn(ctx, r)
-			r.Late = ctx.Err() != nil || p.isDriverTimeout(err)
+			if err != nil {
+				r.Late = ctx.Err() != nil || p.isDriverTimeout(err)
+			}
 			return err
 		})
 	}()

@@ -24,7 +24,7 @@ func (p *program) borrowing(fn call) call {
 	}
 }
 
-// addReads reads a table that no event touches. Further reads keep their connections for a second,
+// addReads reads a table that no event touches. Further reads keep their connections for a while,
 // so that the application always uses about BusyConns.
 func (p *program) addReads(context.Context) {
 	const query = "SELECT count(*) FROM products"
@@ -38,15 +38,26 @@ func (p *program) addReads(context.Context) {
 			return err
 		}
 		defer conn.Close()
-		defer sleep(ctx, time.Second)
 
-		return conn.QueryRowContext(ctx, query).Scan(new(int))
+		if err := conn.QueryRowContext(ctx, query).Scan(new(int)); err != nil {
+			return err
+		}
+		p.linger()
+		return nil
 	})
 	p.repeat(poolTick, 0, func(context.Context) {
 		if p.isWeb() && p.borrowed.Load() < p.BusyConns {
 			go p.request("reads", slowRead)
 		}
 	})
+}
+
+// linger waits for a few seconds, or until other requests need the application's share.
+func (p *program) linger() {
+	const longest = 3 * time.Second
+	for end := p.now() + longest; p.now() < end && p.borrowed.Load() <= p.BusyConns+burstSize; {
+		time.Sleep(poolTick - p.now()%poolTick)
+	}
 }
 
 // addShares records how many connections the library holds.

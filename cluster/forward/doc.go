@@ -1,16 +1,15 @@
 // Package forward runs an HTTP request on the node that holds its session, connection or task:
 //
-//	sessions, err := forward.New(node, "sessions", handler, nil) // with package ha, app.Forwarder
+//	sessions, err := forward.New(node, "sessions", mux, nil) // with package ha, app.Forwarder
 //	...
-//	mux.HandleFunc("/sessions/{node}/{id}", func(w http.ResponseWriter, r *http.Request) {
-//		if err := sessions.Serve(w, r, r.PathValue("node")); err != nil {
-//			http.NotFound(w, r) // The session has ended with its node.
-//		}
-//	})
+//	server := &http.Server{Handler: sessions.Route(func(r *http.Request) (string, error) {
+//		return r.URL.Query().Get("node"), nil // "" is this node
+//	})}
 //	err = nines.Run(ctx, nines.Config{Server: server, Parts: []any{node, sessions.Part()}})
 //
 // Requests travel over the cluster's links, with streamed bodies, trailers and upgrades, so they
 // need no port. The program decides which node holds what. The [guide] has recipes for that.
+// [Forwarder.Serve] forwards one request from inside a handler.
 //
 // # Guarantees
 //

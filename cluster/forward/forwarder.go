@@ -83,9 +83,10 @@ func validate(node *cluster.Node, name string, handler http.Handler) error {
 }
 
 // Serve runs the handler for r on the node whose ID is nodeID, which may be this one, and writes the
-// response to w. On another node, the handler sees the client's address, host, headers, path values
-// and TLS state, but not the values in the request's context. On a node that is starting, Serve
-// first waits up to 10 s for it to contact its peers.
+// response to w. On another node, the handler sees the client's address, host, headers and TLS
+// state, and the path values of http.ServeMux. It does not see the values in the request's context,
+// where other routers keep their parameters; [Forwarder.Route] avoids that. On a node that is
+// starting, Serve first waits up to 10 s for it to contact its peers.
 //
 // If Serve returns an error, that error wraps [ErrNoNode]. The request has then not run, nothing has
 // been written, and r.Body can still be read whole. The caller responds, or tries another node.

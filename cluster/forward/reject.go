@@ -18,8 +18,10 @@ var (
 		"check the links between the nodes, and the database if it carries them")
 	errNotRunning = health.Warning(errors.New("the forwarder is not running"),
 		"pass the result of Forwarder.Part to nines.Run")
+	errNotPicked = health.Warning(errors.New("the request's node cannot be determined at the moment"),
+		"look in the log for the error of the function that was passed to Forwarder.Route")
 	errCircle = health.Warning(errors.New("the request was forwarded in a circle"),
-		"give the forwarder the handler that does the work, and not the one that calls Serve")
+		"give the forwarder the handler that does the work, and not the one that calls Serve or comes from Route")
 )
 
 // warningTTL is how long the check reports a rejection. It must recover soon after an outage, and

@@ -21,6 +21,9 @@ const (
 	reachInterval = 20 * time.Millisecond
 )
 
+// errFailed is wrapped beside ErrNoNode if the node is only silent, and may return.
+var errFailed = errors.New(cluster.FateFailed)
+
 // A peerState is what a node that has this forwarder last said.
 type peerState int
 
@@ -42,10 +45,6 @@ func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) erro
 		return errLimit
 	}
 	defer f.outgoing.Add(-1)
-	if formIsConsumed(r) {
-		r = withEncodedForm(r)
-		defer r.Body.Close()
-	}
 	prepared := f.client.Prepare(w, withServerLength(r))
 	if prepared == nil {
 		return nil
@@ -99,6 +98,8 @@ func (f *Forwarder) absence(id string) error {
 		return nil // It takes a few seconds to learn which of the two is cut off.
 	case fate == "":
 		return fmt.Errorf("%w: %s is not a member", ErrNoNode, id)
+	case fate == cluster.FateFailed:
+		return fmt.Errorf("%w: the state of %s is %w", ErrNoNode, id, errFailed)
 	}
 	return fmt.Errorf("%w: the state of %s is %s", ErrNoNode, id, fate)
 }
@@ -162,4 +163,15 @@ func (f *Forwarder) remember(id string) {
 		}
 	}
 	f.peers.LoadOrStore(id, accepting)
+}
+
+// withServerLength returns r with the ContentLength that a server would report. In a request from
+// http.NewRequest, 0 with a body means that the length is unknown.
+func withServerLength(r *http.Request) *http.Request {
+	if r.RequestURI != "" || r.ContentLength != 0 || r.Body == nil || r.Body == http.NoBody {
+		return r
+	}
+	copied := *r
+	copied.ContentLength = -1
+	return &copied
 }

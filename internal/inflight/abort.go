@@ -32,6 +32,7 @@ func Abort(w http.ResponseWriter, r *http.Request) {
 	case "github.com/gin-gonic/gin",
 		"github.com/gin-contrib/gzip",
 		"github.com/nines-go/nines/cluster/forward",
+		"github.com/nines-go/nines/internal/linkhttp",
 		"github.com/nines-go/nines/election":
 		if inner, ok := embeddedWriter(value); ok {
 			Abort(inner, r)

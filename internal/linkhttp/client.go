@@ -10,16 +10,10 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"regexp"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/inflight"
-	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/stream"
 )
 
@@ -29,11 +23,7 @@ const (
 	chunkSize       = 128 << 10
 	// uploadLinger is how long a response waits for the read of a body that is no longer needed.
 	uploadLinger = 100 * time.Millisecond
-	// streamGrace is how long a sequence of JSON records can continue once its server stops.
-	streamGrace = 5 * time.Second
 )
-
-var jsonRecords = regexp.MustCompile(`(?i)ndjson|jsonl|json-seq|stream\+json`)
 
 // A bufferedBody is the body of a request that has been read whole, and can be sent repeatedly.
 type bufferedBody struct {
@@ -81,6 +71,11 @@ type exchange struct {
 	upload  *upload // nil unless the body is streamed
 	started bool    // the final response's header has been written
 	dirty   bool    // w has data that is not flushed
+	form    string  // the part of originHeader that describes a parsed form
+
+	// A shutdown reads these, which are set when the final response arrives.
+	mediaType atomic.Value // a string
+	finite    atomic.Bool  // it has a length
 }
 
 var (
@@ -105,6 +100,13 @@ func (c *Client) Prepare(w http.ResponseWriter, r *http.Request) *http.Request {
 		http.Error(w, c.Prefix+": a CONNECT request cannot be forwarded to the "+c.Peer, http.StatusNotImplemented)
 		return nil
 	}
+
+	if formIsConsumed(r) {
+		copied := *r
+		copied.Body = formBody{http.NoBody}
+		return &copied
+	}
+
 	r, err := bufferSmallBody(r)
 	if err != nil {
 		status := http.StatusBadRequest
@@ -121,13 +123,24 @@ func (c *Client) Prepare(w http.ResponseWriter, r *http.Request) *http.Request {
 // an error only if the peer refused the request, which has then not run and is intact. The peer
 // receives term as Sender.Term.
 func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Conn, term uint64) error {
-	x := &exchange{w: w, r: r, conn: conn, in: readers.Get().(*bufio.Reader)}
+	form := describeForm(r)
+	if _, consumed := r.Body.(formBody); consumed {
+		r = withEncodedForm(r)
+		defer r.Body.Close()
+		r, _ = bufferSmallBody(r) // Only a body in memory has a length here.
+	}
+
+	x := &exchange{w: w, r: r, form: form, conn: conn, in: readers.Get().(*bufio.Reader)}
 	x.in.Reset(x)
 	defer x.close()
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
+
+	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
 	stop := context.AfterFunc(ctx, func() { _ = x.conn.Close() })
 	defer stop()
+	stopWatching := x.endWithServer(cancel)
+	defer stopWatching()
+
 	res, err := x.roundTrip(term)
 	if errors.Is(err, stream.ErrRefused) {
 		return err
@@ -135,9 +148,10 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 	c.Forwarded.Add(1)
 	if err == nil && res.StatusCode == http.StatusSwitchingProtocols {
 		stop() // Like any hijacked connection, a tunnel outlives a timeout of its request.
+		stopWatching()
 		err = x.tunnel(res)
 	} else if err == nil {
-		defer x.endWithServer(res, cancel)()
+		x.finite.Store(res.ContentLength >= 0 || res.Header.Get(lengthHeader) != "")
 		err = x.copyResponse(res)
 	}
 	if err == nil {
@@ -148,9 +162,9 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 		http.Error(w, c.Prefix+": the request's body is too large", http.StatusRequestEntityTooLarge)
 		return nil
 	}
-	if ctx.Err() == nil {
+	if cause := context.Cause(ctx); cause == nil || cause == errCutoff {
 		c.Failed.Add(1)
-		c.Log.Failure(r, "forwarded request failed", err)
+		c.Log.Failure(r, "forwarded request failed", cmp.Or(cause, err))
 	}
 	if x.started {
 		Abort(w, r)
@@ -167,7 +181,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 	out := &http.Request{Method: r.Method, URL: &url.URL{Host: "leader"}, Header: make(http.Header, len(r.Header)+3)}
 	out.Header["User-Agent"] = nil // or Write adds its own
 	maps.Copy(out.Header, r.Header)
-	out.Header[originHeader] = []string{encodeOrigin(r, term) + extendedOrigin}
+	out.Header[originHeader] = []string{encodeOrigin(r, term) + extendedOrigin + x.form + encodeOuterHeader(x.w.Header())}
 	delete(out.Header, "Expect")
 	wire := &requestWriter{conn: x.conn}
 	if body, ok := r.Body.(*bufferedBody); ok && len(body.data) > 0 {
@@ -200,7 +214,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 			x.startUpload()
 		default:
 			own := x.w.Header().Clone()
-			copyHeader(x.w.Header(), res.Header)
+			applyHeader(x.w.Header(), res.Header)
 			x.w.WriteHeader(res.StatusCode)
 			clear(x.w.Header())
 			maps.Copy(x.w.Header(), own)
@@ -225,109 +239,6 @@ func (x *exchange) Read(p []byte) (int, error) {
 func (x *exchange) flush() {
 	x.dirty = false
 	_ = http.NewResponseController(x.w).Flush() // The next Write reports a failure.
-}
-
-// copyHeader adds the peer's header fields to those of outer middleware, as a local handler would.
-func copyHeader(to, from http.Header) {
-	for name, values := range from {
-		if name == "Set-Cookie" || name == "Vary" {
-			values = slices.Concat(to[name], values)
-		}
-		to[name] = values
-	}
-}
-
-func (x *exchange) copyResponse(res *http.Response) error {
-	header := x.w.Header()
-	delete(res.Header, "Connection")
-	moveHeader(res.Header, lengthHeader, "Content-Length")
-	copyHeader(header, res.Header)
-	if _, ok := header["Content-Type"]; !ok {
-		header["Content-Type"] = nil // The peer has already had its chance to guess.
-	}
-	announced := slices.Sorted(maps.Keys(res.Trailer))
-	if len(announced) > 0 {
-		header.Set("Trailer", strings.Join(announced, ", "))
-	}
-	x.closeAfterUpload()
-	x.started, x.dirty = true, true
-	x.w.WriteHeader(res.StatusCode)
-	x.startUpload()
-
-	if err := x.relay(x.w, res.Body); err != nil {
-		x.flush()
-		return err
-	}
-	// A short response would otherwise get a Content-Length, and lose its trailers. One that has a
-	// length is complete, and need not wait for the stream to be closed.
-	if len(res.Trailer) > 0 || res.ContentLength > 0 {
-		x.flush()
-	}
-	for name, values := range res.Trailer {
-		if !slices.Contains(announced, name) {
-			name = http.TrailerPrefix + name
-		}
-		header[name] = values
-	}
-	return nil
-}
-
-// relay copies from, which reads x.in, until it ends. It holds no buffer while the peer is silent.
-func (x *exchange) relay(to io.Writer, from io.Reader) error {
-	for {
-		if x.in.Buffered() == 0 && from != http.NoBody {
-			x.await()
-		}
-		chunk := chunks.Get().(*[chunkSize]byte)
-		n, err := from.Read(chunk[:])
-		if n > 0 {
-			x.dirty = x.started
-			_, failed := to.Write(chunk[:n])
-			err = cmp.Or(failed, err)
-		}
-		chunks.Put(chunk)
-		if err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
-}
-
-// endWithServer calls cancel just before a server that stops would fail because of res, if the
-// peer says that res may be endless. The peer's handler cannot learn of that shutdown. A sequence
-// of JSON records is rarely a download, and gets at most streamGrace.
-func (x *exchange) endWithServer(res *http.Response, cancel func()) (stop func()) {
-	interrupt := inflight.Interrupt(x.r.Context())
-	if interrupt == nil {
-		return func() {}
-	}
-	ctx, end := context.WithCancel(context.Background())
-	done, mediaType := make(chan struct{}), res.Header.Get("Content-Type")
-	stopWaiting := context.AfterFunc(interrupt, func() {
-		defer close(done)
-		wait := streamGrace
-		if cause, ok := context.Cause(interrupt).(serving.StopCause); ok {
-			wait = time.Until(cause.Cutoff())
-		}
-		if jsonRecords.MatchString(mediaType) {
-			wait = min(wait, streamGrace)
-		}
-		for ; backoff.Sleep(ctx, wait) == nil; wait = CutoffDelay {
-			if x.conn.Marked() {
-				cancel()
-				// A write may be blocked by a client that does not read.
-				_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(CutoffDelay))
-				return
-			}
-		}
-	})
-	return func() {
-		end()
-		if !stopWaiting() {
-			<-done
-		}
-	}
 }
 
 // startUpload lets the body be read, if it is streamed.

@@ -91,18 +91,22 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	return string(b)
 }
 
-// wildcards returns the names in a pattern of http.ServeMux, or in one with {name:regexp}.
+// wildcards returns the names in a pattern of http.ServeMux, or in one of chi, which also has
+// {name:regexp} and *.
 func wildcards(pattern string) (names []string) {
 	for _, rest := range strings.Split(pattern, "{")[1:] {
 		if end := strings.IndexAny(rest, "}.:$"); end > 0 {
 			names = append(names, rest[:end])
 		}
 	}
+	if strings.HasSuffix(pattern, "*") {
+		names = append(names, "*")
+	}
 	return names
 }
 
 // restoreOrigin returns the request as the forwarding node received it, and describes that node.
-// The result shares the header of r.
+// The result may share the header of r.
 func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 	v, err := url.ParseQuery(r.Header.Get(originHeader))
 	if err != nil {
@@ -112,9 +116,10 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 		return nil, from, err
 	}
 	from.extended = v.Has("extended")
+	from.outer = decodeOuterHeader(v)
 	ctx := context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local")))
 	if v.Has("via") {
-		ctx = context.WithValue(ctx, routeKey{}, v["via"])
+		ctx = withRoute(ctx, v["via"])
 	}
 	r = r.WithContext(ctx)
 	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
@@ -138,8 +143,12 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 		delete(r.Header, "Expect")
 	}
 	if v.Has("tls") {
-		r.TLS, err = parseTLS(v.Get("tls"))
+		if r.TLS, err = parseTLS(v.Get("tls")); err != nil {
+			return nil, from, err
+		}
 	}
+
+	r, err = restoreForm(r, v)
 	return r, from, err
 }
 

@@ -3,6 +3,7 @@ package linkhttp
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"slices"
 )
 
@@ -10,9 +11,20 @@ import (
 // originHeader, so a client can neither add nor remove one.
 type routeKey struct{}
 
+// withRoute stores the stops as a string. wsfanout would take a slice for pooled memory, and keep the
+// request of each socket open.
+func withRoute(ctx context.Context, route []string) context.Context {
+	return context.WithValue(ctx, routeKey{}, url.Values{"via": route}.Encode())
+}
+
 func routeOf(ctx context.Context) []string {
-	route, _ := ctx.Value(routeKey{}).([]string)
-	return route
+	encoded, ok := ctx.Value(routeKey{}).(string)
+	if !ok {
+		return nil
+	}
+
+	values, _ := url.ParseQuery(encoded) // withRoute has encoded it.
+	return values["via"]
 }
 
 // Visit returns a copy of r that has visited stop, which names one handler on one node. It returns
@@ -22,5 +34,5 @@ func Visit(r *http.Request, stop string) *http.Request {
 	if slices.Contains(route, stop) {
 		return nil
 	}
-	return r.WithContext(context.WithValue(r.Context(), routeKey{}, append(slices.Clip(route), stop)))
+	return r.WithContext(withRoute(r.Context(), append(route, stop)))
 }

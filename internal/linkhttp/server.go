@@ -30,6 +30,8 @@ type Sender struct {
 	Conn     *stream.Conn
 	Term     uint64 // a leader must hold this term or a later one; 0 outside of an election
 	extended bool   // see extendedOrigin
+
+	outer http.Header // the response's header on that node; nil if it does not send it
 }
 
 // NewServer returns a server and its listener for the requests that arrive on streams. It calls
@@ -56,8 +58,19 @@ func NewServer(
 			http.Error(w, prefix+": the forwarded request is malformed", http.StatusBadGateway)
 			return
 		}
+		if body, ok := restored.Body.(formBody); ok {
+			defer body.release(restored.MultipartForm)
+		}
+
 		from.Conn = conn.Conn
-		serve(w, restored, from)
+		if from.outer == nil {
+			serve(w, restored, from)
+			return
+		}
+
+		changes := &changeWriter{ResponseWriter: w, outer: from.outer, header: from.outer.Clone()}
+		serve(changes, restored, from)
+		changes.finish()
 	}
 	server := &http.Server{
 		Handler: http.HandlerFunc(handler), MaxHeaderBytes: maxHeader, DisableGeneralOptionsHandler: true,

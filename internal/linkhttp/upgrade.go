@@ -52,7 +52,12 @@ type halfClosingConn struct {
 // tunnel copies an upgraded connection until both directions have ended or either side closes it.
 func (x *exchange) tunnel(res *http.Response) error {
 	header := x.w.Header().Clone()
-	copyHeader(header, res.Header)
+	date := res.Header["Date"] // No server adds its own to this response.
+	applyHeader(header, res.Header)
+	if _, ok := header["Date"]; !ok {
+		header["Date"] = date
+	}
+
 	client, buf, err := http.NewResponseController(x.w).Hijack()
 	if err != nil {
 		return err

@@ -191,7 +191,7 @@ type node struct {
 	stop                      func()
 }
 
-func startNode(t *testing.T, file, clusterAddr string) *node {
+func startNode(t *testing.T, file, clusterAddr string, setUps ...func(*node)) *node {
 	db := must(sql.Open("sqlite", file+"?_pragma=busy_timeout(60000)&_pragma=journal_mode(wal)&_txlock=immediate"))
 	t.Cleanup(func() { db.Close() })
 	opts := &ha.Options{ClusterAddr: clusterAddr, Logger: slog.New(slog.DiscardHandler)}
@@ -206,6 +206,10 @@ func startNode(t *testing.T, file, clusterAddr string) *node {
 	n.elector = must(n.Elector(&election.Config{DrainTimeout: -1}))
 	n.proxy = n.elector.Proxy(http.HandlerFunc(export), nil)
 	n.twoHops = n.elector.Proxy(underGin(n.forwarder), &election.ProxyOptions{Name: "two hops"})
+
+	for _, setUp := range setUps {
+		setUp(n)
+	}
 
 	stretch.Timeouts(n.Node())
 	stretch.Timeouts(n.elector)

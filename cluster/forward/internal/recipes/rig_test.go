@@ -51,10 +51,18 @@ func runNode(cfg nodeConfig) error {
 	}
 	app, mux := must(ha.Open(ctx, db, "recipes", &opts)), http.NewServeMux()
 	mux.HandleFunc("/id", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, app.Node().ID()) })
+	mux.HandleFunc("/fate/{id}", func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, app.Node().Fate(r.PathValue("id")))
+	})
 	if err := programs[cfg.Program](app, mux); err != nil {
 		return err
 	}
-	return app.Run(ctx, nines.Config{Server: &http.Server{Addr: cfg.Addr, Handler: mux}, DrainDelay: time.Second})
+
+	server := &http.Server{Addr: cfg.Addr, Handler: mux}
+	if cfg.Program == "sessions" {
+		server.Handler = must(app.Forwarder("sessions", mux)).Route(sessionNode)
+	}
+	return app.Run(ctx, nines.Config{Server: server, DrainDelay: time.Second})
 }
 
 // HAProxy repeats only a connection attempt, and never a request.

@@ -11,18 +11,10 @@ import (
 
 func newSessionID(app *ha.App) string { return app.Node().ID() + "." + rand.Text() }
 
-// routeSessions returns a handler that runs next on the node that created the request's session.
-func routeSessions(app *ha.App, next http.Handler) (http.HandlerFunc, error) {
-	sessions, err := app.Forwarder("sessions", queueStreams(next))
-	return func(w http.ResponseWriter, r *http.Request) {
-		nodeID := app.Node().ID() // A new session starts here.
-		if session := r.Header.Get("Mcp-Session-Id"); session != "" {
-			nodeID, _, _ = strings.Cut(session, ".")
-		}
-		if err := sessions.Serve(w, r, nodeID); err != nil {
-			http.Error(w, "session not found", http.StatusNotFound)
-		}
-	}, err
+// sessionNode returns the node that created the request's session, or "" if it has no session.
+func sessionNode(r *http.Request) (string, error) {
+	nodeID, _, _ := strings.Cut(r.Header.Get("Mcp-Session-Id"), ".")
+	return nodeID, nil
 }
 
 // queueStreams makes a session's new event stream wait until its previous one has ended.

@@ -82,6 +82,9 @@ func (g *rig) launch(host, forwarder string) *node {
 			w.Write(body)
 		}
 	})
+	mux.Handle("/route/{node...}", n.forwarder.Route(func(r *http.Request) (string, error) {
+		return r.PathValue("node"), nil
+	}))
 	run := nines.Config{
 		Server:   &http.Server{Handler: mux, Protocols: new(http.Protocols)},
 		Listener: must(g.web.Host(host).Listen(g.t.Context(), ":80")),

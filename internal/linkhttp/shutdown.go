@@ -1,0 +1,84 @@
+package linkhttp
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"regexp"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/inflight"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+const (
+	// streamGrace is how long a sequence of JSON records can continue once its server stops.
+	streamGrace = 5 * time.Second
+	// minPollGrace is the least time that a possible long poll gets. The cutoff is about a second
+	// before the server's deadline, which would take most of a short shutdown from ordinary requests.
+	minPollGrace = 2 * time.Second
+)
+
+var jsonRecords = regexp.MustCompile(`(?i)ndjson|jsonl|json-seq|stream\+json`)
+
+var errCutoff = errors.New("this node is stopping, and cannot wait any longer for the response")
+
+// endWithServer calls cancel just before a server that stops would fail because of a stream or a
+// long poll. The peer's handler cannot learn of that shutdown. The cause is errCutoff unless the
+// peer has said that the response may be endless.
+func (x *exchange) endWithServer(cancel context.CancelCauseFunc) (stop func()) {
+	interrupt := inflight.Interrupt(x.r.Context())
+	if interrupt == nil {
+		return func() {}
+	}
+
+	ctx, end := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	stopWaiting := context.AfterFunc(interrupt, func() {
+		defer close(done)
+
+		grace := streamGrace
+		stopping, hasCutoff := context.Cause(interrupt).(serving.StopCause)
+		if hasCutoff {
+			grace = time.Until(stopping.Cutoff())
+		}
+
+		if cause := x.awaitCutoff(ctx, grace, hasCutoff && grace >= minPollGrace); cause != nil {
+			// A write may be blocked by a client that does not read.
+			_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(CutoffDelay))
+			cancel(cause)
+		}
+	})
+
+	return sync.OnceFunc(func() {
+		end()
+		if !stopWaiting() {
+			<-done
+		}
+	})
+}
+
+// awaitCutoff returns the cause with which the exchange must end, or nil when ctx ends. A sequence
+// of JSON records is rarely a download, and gets at most streamGrace.
+func (x *exchange) awaitCutoff(ctx context.Context, grace time.Duration, endPolls bool) error {
+	cutoff := time.Now().Add(grace)
+	for wait := min(grace, streamGrace); backoff.Sleep(ctx, wait) == nil; {
+		left := time.Until(cutoff)
+		mediaType, _ := x.mediaType.Load().(string)
+		streamIsDue := left <= 0 || jsonRecords.MatchString(mediaType)
+
+		switch {
+		case streamIsDue && x.conn.Marked():
+			return context.Canceled
+		case left > 0:
+			wait = min(left, CutoffDelay)
+		case endPolls && !x.finite.Load():
+			return errCutoff
+		default:
+			wait = CutoffDelay
+		}
+	}
+	return nil
+}

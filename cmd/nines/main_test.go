@@ -156,7 +156,7 @@ func TestWaitSaysWhyItFails(t *testing.T) {
 	t.Setenv("NINES_TOKEN", "wrong")
 	require.Contains(t, expect(t, 1, "wait", "-expect=1"), "NINES_TOKEN")
 	t.Setenv("NINES_TOKEN", "secret")
-	for _, mistake := range []string{"", "-expect=0", "-within=0", "-replaced=", "-replaced=node0"} {
+	for _, mistake := range []string{"", "-expect=0", "-within=0", "-replaced=", "-replaced=node0", "-stable=-1s", "-stable=2m", "-leader"} {
 		expect(t, 2, "wait", "-expect=1", mistake)
 	}
 	broken.Store(true)

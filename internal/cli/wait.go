@@ -28,9 +28,13 @@ const unlinkedVerdict = "Without links, it cannot see the other nodes"
 // A goal is the state of the cluster in which a deploy may replace the next node.
 type goal struct {
 	program  *Program
-	webNodes int    // how many must be ready
-	node     string // the name of a node that must be ready, or ""
-	replaced string // the ID of a process that must have ended, or ""
+	webNodes int           // how many must be ready
+	node     string        // the name of a node that must be ready, or ""
+	replaced string        // the ID of a process that must have ended, or ""
+	stable   time.Duration // for how long a node must have been ready
+	leader   bool          // each election must have had a working leader for that long
+
+	history
 }
 
 // Wait is the command that waits until it is safe to replace a node. It prints the ID of the node
@@ -47,6 +51,8 @@ func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 		g.replaced = id.String()
 		return nil
 	})
+	flags.DurationVar(&g.stable, "stable", 0, "count a node only after it has stayed ready for this time")
+	flags.BoolVar(&g.leader, "leader", false, "wait until each election has had a working leader for the time of -stable")
 	within := flags.Duration("within", 2*time.Minute, "fail after this time")
 	rest, code, ok := p.Parse(flags, args, "[NODE]")
 	if !ok {
@@ -59,6 +65,12 @@ func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 		mistake = "wait needs -expect: give the number of web nodes"
 	case *within <= 0:
 		mistake = "-within is not positive: use a duration such as 2m"
+	case g.stable < 0:
+		mistake = "-stable is negative: use a duration such as 10s"
+	case g.leader && g.stable == 0:
+		mistake = "-leader needs -stable, because a leader fails only after it has begun: add -stable 10s"
+	case g.stable >= *within:
+		mistake = "-within includes the time of -stable: make it longer than that"
 	case len(rest) > 0 && g.node == "":
 		mistake = "NODE is empty: give a name or an ID"
 	}
@@ -80,7 +92,7 @@ func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 
 // await polls until the goal is reached, and returns the ID of g.node. It outlasts an unreachable
 // console, whose node may be the one that restarts.
-func (g goal) await(ctx context.Context, target *Target, within time.Duration) (id string, _ error) {
+func (g *goal) await(ctx context.Context, target *Target, within time.Duration) (id string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	var obstacle, outage error // from the last status, and from any later request
@@ -89,6 +101,7 @@ func (g goal) await(ctx context.Context, target *Target, within time.Duration) (
 		_, unreachable := err.(Unreachable)
 		switch {
 		case unreachable:
+			clear(g.readySince) // The new node may be the one that does not respond.
 			if ctx.Err() == nil || cmp.Or(obstacle, outage) == nil {
 				outage = err
 			}
@@ -99,7 +112,7 @@ func (g goal) await(ctx context.Context, target *Target, within time.Duration) (
 				"wait for each node with -expect 1 and its own -url")
 		default:
 			outage = nil
-			id, obstacle = g.check(doc)
+			id, obstacle = g.check(doc, time.Now())
 			if obstacle == nil {
 				return id, nil
 			}
@@ -116,8 +129,10 @@ func (g goal) await(ctx context.Context, target *Target, within time.Duration) (
 }
 
 // check returns the ID of g.node if the goal is reached, and otherwise an error with a line for each
-// reason. It ignores the verdict, because mixed versions and warnings do not make a deploy unsafe.
-func (g goal) check(doc console.Status) (id string, _ error) {
+// reason. It ignores the verdict, because mixed versions and most warnings are harmless.
+func (g *goal) check(doc console.Status, now time.Time) (id string, _ error) {
+	g.observe(doc, now)
+
 	var obstacles, unready []error
 	var named []string // the IDs of the ready nodes that are called g.node
 	ready := 0
@@ -126,9 +141,14 @@ func (g goal) check(doc console.Status) (id string, _ error) {
 		if why := g.blockedBy(doc, n); why != "" {
 			obstacles = append(obstacles, fmt.Errorf("%s %s", label, why))
 		}
-		if n.State != "alive" || n.Draining || n.Ready == nil || !*n.Ready {
+		if !isReady(n) {
 			why := oneLine(cmp.Or(problems(n), "its state is "+n.State))
 			unready = append(unready, fmt.Errorf("%s is not ready: %s", label, why))
+			continue
+		}
+		if age := now.Sub(g.readySince[n.ID]); age < g.stable {
+			unready = append(unready, fmt.Errorf("%s has stayed ready for only %v of %v: check its log for restarts",
+				label, age.Truncate(100*time.Millisecond), g.stable))
 			continue
 		}
 		if !n.Worker {
@@ -137,6 +157,9 @@ func (g goal) check(doc console.Status) (id string, _ error) {
 		if g.node != "" && isCalled(n, g.node) {
 			named = append(named, n.ID)
 		}
+	}
+	if g.leaderErr != nil {
+		obstacles = append(obstacles, g.leaderErr)
 	}
 	if ready < g.webNodes {
 		obstacles = append(obstacles, fmt.Errorf("%d of %d web nodes are ready", ready, g.webNodes))
@@ -154,7 +177,7 @@ func (g goal) check(doc console.Status) (id string, _ error) {
 }
 
 // blockedBy says why a node holds up the deploy however many others are ready, or returns "".
-func (g goal) blockedBy(doc console.Status, n console.NodeStatus) string {
+func (g *goal) blockedBy(doc console.Status, n console.NodeStatus) string {
 	switch {
 	case isDown(n):
 		return ""

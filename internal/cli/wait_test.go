@@ -2,12 +2,38 @@ package cli
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/console"
 )
+
+var (
+	unprepared = []console.CardStatus{{Name: "leader", Error: `election "app": cannot prepare to lead: no column`}}
+	vacant     = []console.CardStatus{{Name: "leader", Error: `election "app": nobody leads: no candidate`}}
+)
+
+func TestStable(t *testing.T) {
+	// Each character is a second. A digit is the ID of a ready process, which is then unready (-),
+	// unprepared (u) or without a leader (v). The goal must be reached in the last second only.
+	for _, seconds := range []string{"1111", "1112223333", "11-1111", "1u11u11u111", "1vvvv111"} {
+		g := goal{program: new(Program), webNodes: 1, node: "web", leader: true, stable: 3 * time.Second}
+		web := console.NodeStatus{Name: "web", State: "alive"}
+
+		for i, state := range seconds {
+			web.Ready = new(state != '-')
+			web.Cards = map[rune][]console.CardStatus{'u': unprepared, 'v': vacant}[state]
+			if *web.Ready && web.Cards == nil {
+				web.ID = string(state)
+			}
+
+			_, err := g.check(console.Status{Nodes: []console.NodeStatus{web}}, time.Unix(int64(i), 0))
+			require.Equal(t, i == len(seconds)-1, err == nil, "second %d of %s: %v", i, seconds, err)
+		}
+	}
+}
 
 func TestGoal(t *testing.T) {
 	type node = console.NodeStatus
@@ -26,6 +52,8 @@ func TestGoal(t *testing.T) {
 		{"0 of 1 web nodes", func(web, _ *node) { web.Draining = true }},
 		{"web is still the old process", func(web, _ *node) { web.ID = "old" }},
 		{`no node "web"`, func(web, worker *node) { web.Ready, worker.Worker = new(false), false }},
+		{"", func(web, _ *node) { web.Cards = unprepared }},
+		{"", func(web, _ *node) { web.Cards = vacant }},
 		{"several nodes", func(_, worker *node) { worker.Name = "web" }},
 		{"worker does not respond", func(_, worker *node) { worker.Ready = nil }},
 		{"worker is waiting for retained", func(_, worker *node) { worker.Cards = copying }},
@@ -35,7 +63,8 @@ func TestGoal(t *testing.T) {
 			{ID: "other", Name: "worker", State: "alive", Ready: new(true), Worker: true},
 		}
 		c.change(&nodes[0], &nodes[1])
-		id, err := goal{new(Program), 1, "web", "old"}.check(console.Status{Nodes: nodes})
+		g := goal{program: new(Program), webNodes: 1, node: "web", replaced: "old"}
+		id, err := g.check(console.Status{Nodes: nodes}, time.Now())
 		if c.obstacle == "" {
 			require.NoError(t, err)
 			require.Equal(t, "new", id)

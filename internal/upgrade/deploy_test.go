@@ -22,21 +22,26 @@ import (
 // web1, which is down for a while. The cluster is amber meanwhile, because the versions differ.
 func TestDeployScript(t *testing.T) {
 	t.Parallel()
-	manual, err := os.ReadFile(filepath.Join(current.source, "docs", "operations.md"))
-	require.NoError(t, err)
-	printed := regexp.MustCompile("```sh\n([^`]*systemctl restart[^`]*)```").FindSubmatch(manual)
-	require.NotNil(t, printed)
-
 	withEach(t, since(t, 5), func(t *testing.T, old *version) {
-		t.Run("upgrade", func(t *testing.T) { testDeploy(t, string(printed[1]), old, old, current) })
+		t.Run("upgrade", func(t *testing.T) { testDeploy(t, old, old, current) })
 		if old.number >= firstWithWait {
-			t.Run("rollback", func(t *testing.T) { testDeploy(t, string(printed[1]), old, current, old) })
+			t.Run("rollback", func(t *testing.T) { testDeploy(t, old, current, old) })
 		}
 	})
 }
 
-// testDeploy runs the script with the command of the version that it deploys.
-func testDeploy(t *testing.T, printed string, old, from, to *version) {
+// deployScript returns the script in a version's manual.
+func deployScript(t *testing.T, v *version) string {
+	manual, err := os.ReadFile(filepath.Join(v.source, "docs", "operations.md"))
+	require.NoError(t, err)
+
+	printed := regexp.MustCompile("```sh\n([^`]*systemctl restart[^`]*)```").FindSubmatch(manual)
+	require.NotNil(t, printed)
+	return string(printed[1])
+}
+
+// testDeploy runs the script and the command of the version that it deploys.
+func testDeploy(t *testing.T, old, from, to *version) {
 	driver, dsn := lab.Database(t)
 	var web1 atomic.Pointer[url.URL]
 	nodes := map[string]*process{}
@@ -70,7 +75,7 @@ func testDeploy(t *testing.T, printed string, old, from, to *version) {
 		nines() { %q "$@"; }
 		ssh() { echo "restart $1"; read -r seen; }
 		`, proxy.URL, to.command)
-	script := to.start(t, t.TempDir(), "script", "sh", "-c", prelude+printed)
+	script := to.start(t, t.TempDir(), "script", "sh", "-c", prelude+deployScript(t, to))
 	for i, name := range []string{"web1", "web2"} {
 		script.awaitLine("restart " + name)
 		fmt.Fprintln(script.stdin.(io.Writer))

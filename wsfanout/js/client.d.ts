@@ -86,7 +86,7 @@ export interface Presence {
   count: number;
 }
 
-/** A waiting client reconnects by itself. A closed one never does. */
+/** A waiting client reconnects by itself. A closed one does so only if the page calls reconnect. */
 export type State = "connecting" | "connected" | "waiting" | "closed";
 
 /** Why the client is waiting or closed. */
@@ -133,6 +133,7 @@ export interface Listener<Data = unknown> {
   ongap?(g: Gap): void;
   /** The subscription was refused or has been ended. Temporary failures are retried instead. */
   ondenied?(topic: string, error: string, code: string): void;
+  /** A listener that joins a live topic first gets its current users. */
   onpresence?(p: Presence): void;
 }
 
@@ -154,6 +155,11 @@ export interface Options<Topics = AnyTopics> extends Events<Topics> {
   topics?: string[];
   /** Each of topics that has no cursor begins with its last messages, at most this many. */
   last?: number;
+  /**
+   * Gives each listener its own start, even if its topic is already subscribed. That start is read
+   * from the topic's history, and only that listener gets its messages.
+   */
+  separateStarts?: boolean;
   /** Topics to resume, as returned by cursors(). */
   cursors?: Record<string, string>;
   /**
@@ -203,10 +209,10 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
   cursors(): Record<string, string>;
   /**
    * Adds a listener to a topic and returns a function that removes it. The subscription ends with
-   * its last listener. The start applies unless the topic has a listener or is in the options of
-   * `connect`, or the server has subscribed it and a "message" callback receives it. Without a
-   * cursor, the first listener of a topic that the server has subscribed gets the messages that no
-   * callback has received.
+   * its last listener. Without the option separateStarts, the start is ignored if the topic has a
+   * listener or is in the options of `connect`, or if the server has subscribed it and a "message"
+   * callback receives it. Without a cursor, the first listener of a topic that the server has
+   * subscribed gets the messages that no callback has received.
    */
   subscribe<Data>(topic: Untyped<Topics>, handler?: Handler<Data>, start?: Start): () => void;
   subscribe<K extends keyof Topics & string>(topic: K, handler?: Handler<Topics[K]>, start?: Start): () => void;
@@ -230,7 +236,12 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
     Promise<Methods[K] extends (data: never) => infer Reply ? Reply : never>;
   /** Renews the credentials now. The client does so by itself before they expire. */
   refresh(): Promise<void>;
-  /** Closes the client permanently. */
+  /**
+   * Opens a new connection with the current credentials, as after a sign-in. It works in every state,
+   * and keeps the listeners and cursors. Calls in flight reject as for a lost connection.
+   */
+  reconnect(): void;
+  /** Closes the client. Only reconnect opens it again. */
   close(): void;
 }
 

@@ -8,7 +8,7 @@
 // The client keeps a cursor for each topic. After a lost connection it resumes every topic on
 // whichever node responds, and the hub either replays the missed messages or reports a gap.
 
-/** @import { Listener, Options, Position, State, StateDetail } from "./client.js" */
+/** @import { Listener, Options, Position, Presence, State, StateDetail } from "./client.js" */
 /** @typedef {Record<string, any>} Frame */
 /**
  * @typedef {object} Attempt A connection, from the request for credentials on.
@@ -44,6 +44,7 @@ const PONG_TIMEOUT = 3000;
 const ASLEEP = 2000; // milliseconds by which a timer is late if the page was suspended
 const MAX_TRIAL_BACKOFF = 60000;
 const MAX_HISTORY = 1000;
+const MAX_REPLAY_PAGES = 10; // a listener whose start is further back gets a gap
 const CALL_OVERHEAD = 256; // bytes that a call counts for the hub's queue, besides its size
 
 /**
@@ -356,7 +357,7 @@ class EventSocket {
 
 /** The state of one subscription. */
 class Topic {
-  /** @type {Set<{handler: unknown, listener: Listener}>} One entry per call of subscribe. */
+  /** @type {Set<{handler: unknown, listener: Listener, replay?: Replay}>} One entry per call of subscribe. */
   listeners = new Set();
   /**
    * @type {Map<string, {at: number, sum: number, gaps: number, losses: number, fill: boolean}>} The
@@ -374,6 +375,8 @@ class Topic {
   beforeGap = null;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   timer;
+  /** @type {{users: Set<string>, count: number} | null} For a listener that comes later. */
+  presence = null;
   ref = 0; // of the pending subscribe frame
   live = false;
   byServer = false; // the server made the subscription
@@ -403,6 +406,16 @@ class Topic {
     this.beforeGap = null;
     this.ref = ref;
     this.live = false;
+  }
+
+  /** @param {Presence} change */
+  notePresence({ full, users, join, leave, count }) {
+    const present = full || !this.presence ? new Set(users) : this.presence.users;
+    for (const user of leave) present.delete(user);
+    for (const user of join) present.add(user);
+
+    if (present.size !== count) present.clear(); // A large topic reports only the count.
+    this.presence = { users: present, count };
   }
 
   /** Notes how many fills follow a gap, before the gap moves the cursor. @param {Frame} f */
@@ -465,6 +478,100 @@ class Topic {
 }
 
 /**
+ * Gives a listener its own start in a topic that others already receive. It reads the history while
+ * it holds the topic's messages back, and from then on drops those that the listener has had.
+ */
+class Replay {
+  #history;
+  #deliver;
+  #cursor;
+  #last;
+  /** @type {Frame[] | null} The messages since the current read began, or null after the replay. */
+  #held = [];
+  /** @type {Map<string, number>} By epoch, the offset up to which the listener needs no message. */
+  #covered = new Map();
+  /** @type {Set<string>} The newest replayed IDs, which may be ahead of the topic's cursor. */
+  #ids = new Set();
+  #wantsFills = false; // until the next gap, fills belong to another listener's start
+
+  /**
+   * @param {string} cursor @param {number} last
+   * @param {(range: {limit: number, after?: Position}) => Promise<Frame>} history
+   * @param {(event: string, value: Frame) => void} deliver
+   */
+  constructor(cursor, last, history, deliver) {
+    this.#cursor = cursor ? Cursor.parse(cursor) : null;
+    this.#last = last;
+    this.#history = history;
+    this.#deliver = deliver;
+  }
+
+  /** Reports whether to withhold an event of the topic. @param {string} event @param {any} value */
+  intercepts(event, value) {
+    if (!this.#held) {
+      if (event === "gap") this.#wantsFills = true;
+      return event === "message" && this.#covers(value);
+    }
+
+    if (event === "message") this.#held.push(value);
+    else if (event === "subscribed" || event === "gap") this.#run(value.topic, positionOf(value));
+    else return false;
+    return true;
+  }
+
+  /** @param {Frame} m */
+  #covers(m) {
+    if (m.filled) return !this.#wantsFills || this.#ids.delete(m.id);
+    return !m.ephemeral && m.offset <= (this.#covered.get(m.epoch) ?? 0);
+  }
+
+  /** Replays, in place of any earlier call. @param {string} topic @param {Position} at where the topic is */
+  async #run(topic, at) {
+    /** @type {Frame[]} */
+    const held = [];
+    this.#held = held;
+
+    const page = await this.#read().catch((e) => {
+      const disconnected = ["connection_lost", "not_connected", "closed"].includes(e.code);
+      return disconnected ? null : { messages: [], gap: true };
+    });
+    if (!page || held !== this.#held) return; // The next connection subscribes again.
+    this.#held = null;
+
+    const { messages, gap } = page;
+    const resumed = gap ? null : this.#cursor;
+    const known = resumed ? [resumed.pos, ...resumed.seen] : [];
+    for (const { epoch, offset } of [...known, ...messages]) this.#covered.set(epoch, Math.max(offset, this.#covered.get(epoch) ?? 0));
+    for (const { id } of messages.slice(-RECENT_IDS)) this.#ids.add(id);
+
+    const start = messages.length > 0 ? { epoch: messages[0].epoch, offset: messages[0].offset - 1 } : at;
+    if (gap) this.#deliver("gap", { topic, reason: "ring_overrun", after: this.#cursor?.last ?? "", ...start, filled: false });
+    if (resumed) this.#deliver("subscribed", { topic, kind: "resumed", ...resumed.pos });
+    else this.#deliver("subscribed", { topic, kind: gap ? "gap" : "fresh", ...start });
+
+    for (const m of messages) this.#deliver("message", m);
+    for (const m of held) if (!this.#covers(m)) this.#deliver("message", m);
+  }
+
+  /** Returns the messages from the start to the topic's end, as one page. @returns {Promise<Frame>} */
+  async #read() {
+    if (!this.#cursor) return this.#history({ limit: this.#last });
+
+    const messages = [];
+    let after = this.#cursor.pos;
+    for (let pages = 0; after.epoch !== "" && pages < MAX_REPLAY_PAGES; pages++) {
+      const page = await this.#history({ limit: MAX_HISTORY, after });
+      if (page.gap) break;
+
+      messages.push(...page.messages);
+      if (!page.more) return { messages, gap: false };
+      after = page.next;
+    }
+    return { messages: [], gap: true };
+  }
+}
+
+/**
  * Connects, and stays connected until close.
  * @param {string | URL | (string | URL)[]} urls
  * @param {Options} [options]
@@ -496,7 +603,9 @@ class Client {
   /** @type {ReturnType<typeof setTimeout> | undefined} For the next attempt or refresh. */ #timer;
   /** @type {string | undefined} */ #token;
   /** @type {string | undefined} */ #config;
-  #watch;
+  /** @type {ReturnType<typeof setInterval> | undefined} */ #watch;
+  #starts = 0; // calls of #start
+  #warned = false; // about an ignored start
   #greeted = false;
   #at; // index of the next URL
   #count = 0;
@@ -540,15 +649,37 @@ class Client {
     this.#at = Math.floor(Math.random() * this.#urls.length);
     for (const [name, text] of Object.entries(o.cursors ?? {})) this.#topics.set(name, new Topic(text, true));
     for (const name of o.topics ?? []) if (!o.cursors?.[name] || !this.#topics.has(name)) this.#topics.set(name, new Topic("", true, last));
+    this.#start();
+    if (o.WebSocket && !o.token && !o.first) this.#open(); // A caller's own class is constructed at once.
+  }
+
+  #start() {
+    this.#starts++;
+    this.#state = "connecting";
     this.#listen("addEventListener");
-    this.#watch = setInterval(() => this.#tick(), Math.min(1000, o.silence / 4));
+    this.#watched = Date.now();
+    this.#watch = setInterval(() => this.#tick(), Math.min(1000, this.#o.silence / 4));
+
     // No callback runs before connect has returned, and a client that is closed at once, as by
-    // React's StrictMode, opens nothing. A caller's own WebSocket class is constructed at once.
+    // React's StrictMode, opens nothing.
     queueMicrotask(() => {
       if (this.#state === "connecting") this.#set("connecting");
       if (this.#state === "connecting" && !this.#attempt) this.#open();
     });
-    if (o.WebSocket && !o.token && !o.first) this.#open();
+  }
+
+  #stop() {
+    clearInterval(this.#watch);
+    this.#listen("removeEventListener");
+
+    const socket = this.#socket;
+    this.#disconnect();
+    socket?.close(1000);
+  }
+
+  /** Vue puts no proxy around an object with its own tag. A proxy cannot reach private fields. */
+  get [Symbol.toStringTag]() {
+    return "WsfanoutClient";
   }
 
   get state() {
@@ -596,25 +727,55 @@ class Client {
     const { cursor = "", last = 0 } = typeof from === "object" && from && !(from instanceof Cursor) ? from : { cursor: /** @type {string} */ (from) };
     checkLast(last);
     const listener = typeof handler === "function" ? { onmessage: handler } : (handler ?? {});
+    /** @type {{handler: unknown, listener: Listener, replay?: Replay}} */
     const entry = { handler, listener };
     const t = this.#topics.get(name) ?? new Topic(cursor, false, last);
+    const deliver = (/** @type {string} */ event, /** @type {Frame} */ value) => {
+      if (!t.listeners.has(entry) || this.#topics.get(name) !== t) return;
+      if (event === "gap" && !listener.ongap) this.#emit("gap", null, value);
+      else guarded(/** @type {Frame} */ (listener)[`on${event}`], listener, [value]);
+    };
+
+    const unclaimed = t.byServer && !this.#wants("message");
+    const keptForOthers = t.kept && !unclaimed;
+    const vacant = t.listeners.size === 0 && !keptForOthers;
     if (!this.#topics.has(name)) {
       this.#topics.set(name, t);
       this.#change(name, true);
-    } else if (t.rewind(cursor, last, t.listeners.size === 0 && (!t.kept || (t.byServer && !this.#wants("message"))))) {
-      this.#change(name, true);
+    } else if (vacant || t.unheard) {
+      if (t.rewind(cursor, last, vacant)) this.#change(name, true);
+    } else if (cursor || last) {
+      if (this.#o.separateStarts) entry.replay = new Replay(cursor, last, (range) => this.history(name, range), deliver);
+      else this.#warnOfIgnoredStart(name);
     }
+
     t.listeners.add(entry);
     if (t.live) {
       const event = { topic: name, kind: "fresh", ...t.cursor.pos };
-      queueMicrotask(() => t.listeners.has(entry) && guarded(listener.onsubscribed, listener, [event]));
+      queueMicrotask(() => t.listeners.has(entry) && !entry.replay?.intercepts("subscribed", event) && deliver("subscribed", event));
     }
+    if (t.presence) {
+      queueMicrotask(() => {
+        if (!t.presence) return;
+        const { users, count } = t.presence;
+        deliver("presence", { topic: name, full: users.size === count, users: [...users], join: [], leave: [], count });
+      });
+    }
+
     return () => {
       // A component that mounts again at once keeps the subscription, and its cursor unless it gives a start.
       if (t.listeners.delete(entry)) {
         queueMicrotask(() => t.listeners.size === 0 && !t.kept && this.#topics.get(name) === t && this.unsubscribe(name));
       }
     };
+  }
+
+  /** @param {string} name */
+  #warnOfIgnoredStart(name) {
+    if (this.#warned) return;
+
+    this.#warned = true;
+    console.warn(`wsfanout: the start of a listener is ignored, because "${name}" is already subscribed: pass separateStarts: true to connect`);
   }
 
   /** @param {string} name */
@@ -694,6 +855,12 @@ class Client {
     if (attempt === this.#attempt) this.#expireIn(f.expires);
   }
 
+  reconnect() {
+    this.#stop();
+    this.#fails = 0;
+    this.#start();
+  }
+
   close() {
     this.#maxQueue = 0;
     this.#sendCalls(); // a page may publish and close without waiting
@@ -708,7 +875,7 @@ class Client {
     const callback = (/** @type {any} */ owner) => owner[`on${event}`];
     const called = new Set();
     for (const entry of [...(t?.listeners ?? [])]) {
-      if (!t?.listeners.has(entry) || called.has(entry.handler)) continue;
+      if (!t?.listeners.has(entry) || entry.replay?.intercepts(event, args[0]) || called.has(entry.handler)) continue;
       called.add(entry.handler);
       guarded(callback(entry.listener), entry.listener, args);
     }
@@ -729,13 +896,14 @@ class Client {
 
   /** @param {"addEventListener" | "removeEventListener"} method */
   #listen(method) {
-    for (const event of ["online", "pageshow"]) globalThis[method]?.(event, this.#wake);
+    for (const event of ["online", "offline", "pageshow"]) globalThis[method]?.(event, this.#wake);
     for (const event of ["visibilitychange", "resume"]) globalThis.document?.[method]?.(event, this.#wake);
   }
 
   #wake = (/** @type {Event} */ e) => {
     if (e?.type === "visibilitychange" && document.visibilityState === "hidden") return;
     if (e?.type === "pageshow" && /** @type {PageTransitionEvent} */ (e).persisted === false) return; // the first load
+    if (e?.type === "offline") return this.#ping(); // A hub on this machine may still respond.
     if (this.#state === "waiting") return this.#reconnect();
     this.#checkSilence();
     if (this.#greeted || e?.type === "online") this.#ping();
@@ -917,11 +1085,12 @@ class Client {
    */
   async #probe(failed, hung) {
     const url = new URL(failed), { connects } = this.stats;
+    const starts = this.#starts;
     url.searchParams.set("probe", "1");
     if (globalThis.location) url.searchParams.set("origin", location.origin);
     const response = await this.#fetch(url, { signal: AbortSignal.timeout(CONNECT_TIMEOUT) }).catch(() => null);
     response?.body?.cancel().catch(() => {});
-    if (connects !== this.stats.connects) return;
+    if (connects !== this.stats.connects || starts !== this.#starts) return;
     const status = response?.status ?? 0;
     // A caller's WebSocket class may add credentials that the probe lacks.
     if ((!this.#o.WebSocket || this.#o.fetch) && this.#refused(status)) return;
@@ -954,7 +1123,10 @@ class Client {
     this.#greeted = this.#moving = false;
     this.#expiry = Infinity;
     this.#changes.clear();
-    for (const t of this.#topics.values()) t.suspend(0);
+    for (const t of this.#topics.values()) {
+      t.suspend(0);
+      t.presence = null;
+    }
     for (const p of this.#pending.values()) {
       if (!p.sent) p.reject(new ClientError("not_connected", "not connected"));
       else p.reject(new ClientError("connection_lost", "connection lost: the message may or may not have been taken"));
@@ -967,11 +1139,7 @@ class Client {
   /** @param {StateDetail} detail */
   #end(detail) {
     if (this.#state === "closed") return;
-    clearInterval(this.#watch);
-    this.#listen("removeEventListener");
-    const socket = this.#socket;
-    this.#disconnect();
-    socket?.close(1000);
+    this.#stop();
     this.#set("closed", detail);
   }
 
@@ -1136,7 +1304,9 @@ class Client {
         return this.#emit("direct", null, decodeData(f, raw));
       case "presence": {
         const { topic, full = false, users = [], join = [], leave = [], count = 0 } = f;
-        return this.#emit("presence", t ?? null, { topic, full, users, join, leave, count });
+        const presence = { topic, full, users, join, leave, count };
+        t?.notePresence(presence);
+        return this.#emit("presence", t ?? null, presence);
       }
       case "denied":
         return t?.ref === (f.ref ?? 0) && t && this.#denied(f, t);

@@ -374,3 +374,86 @@ test("calls beyond the hub's queue wait in order, but not for a refresh or close
   client.close();
   assert.equal(sent.at(-1).data, 4);
 });
+
+/** Returns a client with the live topic "t", and the socket of an imitated hub. */
+async function withLiveTopic(t, options) {
+  let socket;
+  const client = connect("ws://hub.test/", { topics: ["t"], WebSocket: byHand((s) => (socket = s)), ...options });
+  t.after(() => client.close());
+
+  await until("asked", () => socket.asked);
+  socket.say({ type: "subscribed", topic: "t", ref: socket.asked.ref, kind: "fresh", epoch: "1.A", offset: 3 });
+  return { client, socket };
+}
+
+test("pages of history and live messages join without a repeat", async (t) => {
+  const { client, socket } = await withLiveTopic(t, { separateStarts: true });
+  const say = (type, offset, more) => socket.say({ type, topic: "t", ref: socket.asked.ref, epoch: "1.A", offset, id: `m${offset}`, more });
+  const got = [];
+  client.subscribe("t", (m) => got.push(m.offset), "1|1.A:1||");
+
+  await until("first page", () => socket.asked.after?.offset === 1);
+  say("message", 4);
+  say("item", 2);
+  say("done", 2, true);
+
+  await until("second page", () => socket.asked.after?.offset === 2);
+  for (const offset of [3, 4, 5]) say("item", offset);
+  say("done", 5);
+  await until("replayed", () => got.length > 0);
+  for (const offset of [5, 6]) say("message", offset);
+  assert.deepEqual(got, [2, 3, 4, 5, 6]);
+});
+
+test("a start that cannot be read is a gap, and later messages arrive", async (t) => {
+  const got = [];
+  const { client, socket } = await withLiveTopic(t, { separateStarts: true, ongap: (g) => got.push(g.filled) });
+  client.subscribe("t", (m) => got.push(m.offset), { last: 2 });
+
+  await until("asked", () => socket.asked.type === "history");
+  socket.say({ type: "message", topic: "t", epoch: "1.A", offset: 4, id: "m4" });
+  socket.say({ type: "done", ref: socket.asked.ref, code: "failed" });
+  await until("told", () => got.length > 0);
+  assert.deepEqual(got, [false, 4]);
+});
+
+test("an ignored start causes one warning", async (t) => {
+  const { client, socket } = await withLiveTopic(t);
+  const warn = t.mock.method(console, "warn", () => {});
+  client.subscribe("t");
+  assert.equal(warn.mock.callCount(), 0);
+
+  for (const start of [{ last: 2 }, "1|1.A:1||"]) await new Promise((onsubscribed) => client.subscribe("t", { onsubscribed }, start));
+  assert.equal(warn.mock.callCount(), 1);
+  assert.notEqual(socket.asked.type, "history");
+});
+
+test("a later listener gets the users, or the count of a large topic", { timeout: 60000 }, async (t) => {
+  const { client, socket } = await withLiveTopic(t);
+  const join = () => new Promise((resolve) => client.subscribe("t", { onpresence: (p) => resolve([p.full, p.users, p.count]) }));
+  socket.say({ type: "presence", topic: "t", full: true, users: ["ann", "bob"], count: 2 });
+  socket.say({ type: "presence", topic: "t", join: ["cy"], leave: ["ann"], count: 2 });
+  assert.deepEqual(await join(), [true, ["bob", "cy"], 2]);
+
+  socket.say({ type: "presence", topic: "t", count: 5000 });
+  assert.deepEqual(await join(), [false, [], 5000]);
+});
+
+test("an offline page keeps its socket only if that responds", async (t) => {
+  const page = new EventTarget();
+  globalThis.addEventListener = page.addEventListener.bind(page);
+  t.after(() => delete globalThis.addEventListener);
+  const states = [];
+  const { socket } = await withLiveTopic(t, { onstate: (s) => states.push(s) });
+
+  let now = Date.now();
+  t.mock.method(Date, "now", () => now);
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  for (const responds of [true, false]) {
+    page.dispatchEvent(new Event("offline"));
+    if (responds) socket.say({ type: "pong" });
+    now += 3000;
+    t.mock.timers.tick(3000);
+    assert.equal(states.includes("waiting"), !responds);
+  }
+});

@@ -56,6 +56,61 @@ for (const transport of ["websocket", "sse"]) {
       });
     }
 
+    for (const when of ["live", "connecting", "reconnecting"]) {
+      test(`each listener of a ${when} topic has its own start`, async (t) => {
+        const topic = `shared/${transport}/${when}`;
+        const writer = open(t, "/ws", { topics: [topic] });
+        await next(writer, "subscribed");
+        const cursors = [writer.cursors()[topic]];
+        for (const n of [1, 2, 3]) {
+          await Promise.all([next(writer, "message"), writer.publish(topic, n)]);
+          cursors.push(writer.cursors()[topic]);
+        }
+
+        const client = open(t, "/ws", { transport, separateStarts: true });
+        const listen = (start) => new Promise((resolve) => {
+          const got = [];
+          const onsubscribed = (s) => resolve([s.kind, got]);
+          client.subscribe(topic, { onmessage: (m) => got.push(m.data), ongap: () => got.push("gap"), onsubscribed }, start);
+        });
+        const badge = listen();
+        if (when !== "connecting") await badge;
+        const views = [cursors[0], cursors[1], cursors[3], { last: 1 }, "1|1.gone:9||"].map(listen);
+        if (when === "reconnecting") queueMicrotask(() => client.reconnect()); // during the reads
+
+        const all = await Promise.all([badge, ...views]);
+        await Promise.all([next(client, "message"), writer.publish(topic, 4)]);
+        assert.deepEqual(all, [
+          ["fresh", [4]], ["resumed", [1, 2, 3, 4]], ["resumed", [2, 3, 4]], ["resumed", [4]], ["fresh", [3, 4]], ["gap", ["gap", 4]],
+        ]);
+      });
+    }
+
+    for (const when of ["after", "during"]) {
+      test(`a sign-in ${when} a refusal keeps the listeners`, async (t) => {
+        let user = "nobody";
+        const signIn = () => {
+          if (user !== "nobody") return;
+          user = "ann";
+          client.reconnect();
+        };
+        const signInBeforeTheResponse = async (url, init) => {
+          const response = await fetch(url, init);
+          if (response.status === 401) signIn();
+          return response;
+        };
+        const client = open(t, "/ws", { transport, token: () => user, fetch: when === "during" ? signInBeforeTheResponse : fetch });
+        const subscribed = new Promise((onsubscribed) => client.subscribe("signed-in", { onsubscribed }));
+        if (when === "after") await assert.rejects(client.ready(), { code: "closed" }).then(signIn);
+
+        await client.ready();
+        await subscribed;
+        user = "bob";
+        client.reconnect();
+        assert.equal(await client.request("user"), "bob");
+      });
+    }
+
     for (const owner of ["page", "server"]) {
       test(`a listener that replaces the last one gets its start, if the ${owner} has subscribed`, async (t) => {
         const topic = `${owner === "server" ? "welcome" : "remount"}/${transport}/again`;

@@ -331,6 +331,12 @@ func (c *Conn) maxTopics() int {
 
 // logFailure logs the error of a callback, unless it is a denial or the socket has closed.
 func (c *Conn) logFailure(msg string, err error) {
+	// centrifugojwt logs a failed lookup of keys itself, at a bounded rate.
+	var logged interface{ LoggedByVerifier() }
+	if errors.As(err, &logged) {
+		return
+	}
+
 	if !errors.Is(err, ErrForbidden) && !(errors.Is(err, context.Canceled) && c.sock.Closing()) {
 		c.hub.log.Warn(msg, "error", err)
 	}

@@ -65,7 +65,8 @@ var (
 	refusedSubprotocol = refusal{slog.LevelWarn, "no offered subprotocol is accepted, so a browser will fail",
 		"add the client's subprotocol to Config.Subprotocols, or have the client offer none"}
 	refusedExpired = refusal{slog.LevelInfo, "credentials expired",
-		"the client must get a new token; if it has, check Identity.Expires and this node's clock"}
+		"the client must get a new token; if it has, check Identity.Expires and this node's clock, " +
+			`and look for "token refused", because a token that is not valid yet gets the same response`}
 	refusedEventSource = refusal{slog.LevelWarn, "too many topics, or a malformed event ID",
 		"give an EventSource at most 16 topics, and an ID that a hub has sent"}
 	refusedNoToken = refusal{slog.LevelWarn, "a plain EventSource cannot send a first frame",

@@ -14,6 +14,7 @@ type Claims struct {
 	Channels []string        // the server-side subscriptions, from "subs" or else "channels", sorted
 	Info     []byte          // what presence shows, from "b64info" or else "info"
 	Meta     json.RawMessage // the claim "meta", which other clients never see
+	Raw      json.RawMessage // all verified claims as a JSON object, such as a provider's permissions
 }
 
 // A payload holds the claims of either kind of token. As in Centrifugo, names match in any case.
@@ -27,6 +28,8 @@ type payload struct {
 	Info       json.RawMessage     `json:"info"`
 	BinaryInfo []byte              `json:"b64info"`
 	Meta       json.RawMessage     `json:"meta"`
+
+	raw []byte
 }
 
 // claims chooses between the two forms of the channels and of the info.
@@ -38,7 +41,7 @@ func (p *payload) claims() Claims {
 	if len(p.BinaryInfo) > 0 {
 		info = p.BinaryInfo
 	}
-	return Claims{Channels: slices.Compact(slices.Sorted(channels)), Info: info, Meta: p.Meta}
+	return Claims{Channels: slices.Compact(slices.Sorted(channels)), Info: info, Meta: p.Meta, Raw: p.raw}
 }
 
 // longAgo is the expiry that makes a client fetch another token. The zero time would mean never.
@@ -49,11 +52,12 @@ var longAgo = time.Unix(0, 0)
 const maxClockSkew = 30 * time.Second
 
 // usable reports whether a client may present the token now.
-func (p *payload) usable() bool {
-	now := time.Now()
-	expired := p.ExpiresAt != nil && !now.Before(p.ExpiresAt.Time)
-	early := p.NotBefore != nil && p.NotBefore.After(now.Add(maxClockSkew))
-	return !expired && !early
+func (p *payload) usable() bool { return !p.expired() && !p.early() }
+
+func (p *payload) expired() bool { return p.ExpiresAt != nil && !time.Now().Before(p.ExpiresAt.Time) }
+
+func (p *payload) early() bool {
+	return p.NotBefore != nil && time.Until(p.NotBefore.Time) > maxClockSkew
 }
 
 // expires returns when the token's access ends, or the zero time for never.

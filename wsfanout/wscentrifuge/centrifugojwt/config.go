@@ -2,16 +2,14 @@ package centrifugojwt
 
 import (
 	"bytes"
+	"context"
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/ed25519"
-	"crypto/elliptic"
-	"crypto/rsa"
 	"errors"
 	"fmt"
+	"log/slog"
 )
 
-// Config says which tokens are valid. Exactly one of Secret and PublicKey is required.
+// Config says which tokens are valid. Exactly one of Secret, PublicKey and FindKeys is required.
 type Config struct {
 	// Secret verifies HS256, HS384 and HS512. Use at least 32 random bytes.
 	Secret []byte
@@ -22,38 +20,44 @@ type Config struct {
 	// Audience must be in the claim "aud", and Issuer must equal "iss", in both kinds of token. An
 	// empty field is not checked. Set them if the key also signs tokens for other services.
 	Audience, Issuer string
+
+	// FindKeys returns the keys that may have signed a token, so that keys can rotate. Each is a
+	// []byte like Secret, or a key like PublicKey, and fixes the algorithm in the same way. Other
+	// values, including an empty secret, are skipped. Never return the bytes of a public key.
+	//
+	// It is called concurrently, for every token. keyID is the header "kid", or "". It has at most
+	// 512 bytes and is not verified, so cache the keys and limit how often an unknown ID fetches them.
+	//
+	// An error, or a result without a usable key, is logged, and the client retries. An error that
+	// wraps wsfanout.ErrForbidden is final instead.
+	FindKeys func(ctx context.Context, keyID string) ([]any, error)
+	// Logger gets the cause of a refused token, at most once in 10 s for each cause, and never the
+	// token. The default is the Logger that Configure finds, or else slog.Default().
+	Logger *slog.Logger
 }
 
-var algorithmOfCurve = map[elliptic.Curve]string{
-	elliptic.P256(): "ES256", elliptic.P384(): "ES384", elliptic.P521(): "ES512",
-}
+// key returns the one key that verifies signatures, or nil if FindKeys is set.
+func (c Config) key() (any, error) {
+	hasSecret := len(c.Secret) > 0
+	hasKey := hasSecret || c.PublicKey != nil
+	_, unparsed := c.PublicKey.([]byte)
 
-// key returns the key that verifies signatures, and the algorithms that it is for.
-func (c Config) key() (key any, algorithms []string, err error) {
 	switch {
-	case len(c.Secret) == 0 && c.PublicKey == nil:
-		return nil, nil, errors.New("Config.Secret is empty: set it or PublicKey")
-	case len(c.Secret) > 0 && c.PublicKey != nil:
-		return nil, nil, errors.New("Config.Secret and PublicKey are both set: use one of them")
-	case bytes.Contains(c.Secret, []byte("PUBLIC KEY-----")), bytes.Contains(c.Secret, []byte("CERTIFICATE-----")):
-		return nil, nil, errors.New("Config.Secret is a public key, so anyone could sign tokens: parse it and set PublicKey")
-	case len(c.Secret) > 0:
-		return bytes.Clone(c.Secret), []string{"HS256", "HS384", "HS512"}, nil
+	case c.FindKeys != nil && hasKey:
+		return nil, errors.New("Config.FindKeys is set beside Secret or PublicKey: return that key from FindKeys")
+	case c.FindKeys != nil:
+		return nil, nil
+	case !hasKey:
+		return nil, errors.New("Config.Secret is empty: set it, PublicKey or FindKeys")
+	case hasSecret && c.PublicKey != nil:
+		return nil, errors.New("Config.Secret and PublicKey are both set: use one of them")
+	case isPublicPEM(c.Secret):
+		return nil, errors.New("Config.Secret is a public key, so anyone could sign tokens: parse it and set PublicKey")
+	case hasSecret:
+		return bytes.Clone(c.Secret), nil
+	case unparsed || algorithmsOf(c.PublicKey) == nil:
+		return nil, fmt.Errorf("Config.PublicKey is an empty or unsupported %T: use the result of "+
+			"x509.ParsePKIXPublicKey for a key of RSA, P-256, P-384, P-521 or Ed25519", c.PublicKey)
 	}
-	switch key := c.PublicKey.(type) {
-	case *rsa.PublicKey:
-		if key != nil && key.N != nil {
-			return key, []string{"RS256", "RS384", "RS512"}, nil
-		}
-	case *ecdsa.PublicKey:
-		if key != nil && algorithmOfCurve[key.Curve] != "" {
-			return key, []string{algorithmOfCurve[key.Curve]}, nil
-		}
-	case ed25519.PublicKey:
-		if len(key) == ed25519.PublicKeySize {
-			return key, []string{"EdDSA"}, nil
-		}
-	}
-	return nil, nil, fmt.Errorf("Config.PublicKey is an empty or unsupported %T: use the result of "+
-		"x509.ParsePKIXPublicKey for a key of RSA, P-256, P-384, P-521 or Ed25519", c.PublicKey)
+	return c.PublicKey, nil
 }

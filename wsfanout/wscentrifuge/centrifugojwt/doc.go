@@ -15,7 +15,9 @@
 //
 //   - A token with the claim "channel" never authenticates a connection, and a token without it never
 //     authorizes a subscription.
-//   - The configured key decides which algorithms are valid, whatever a token's header says.
+//   - The key decides which algorithms are valid, whatever a token's header says.
+//   - A failed lookup of a key is temporary, so clients retry.
+//   - The log names the cause of a refusal at a bounded rate, and never holds a token.
 //   - A channel that a refreshed token has dropped ends when the previous token's access does, unless
 //     the hub's Authorize allows the channel.
 //

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
@@ -16,20 +18,34 @@ import (
 
 // A Verifier checks tokens. Use New to get one. It is safe for concurrent use.
 type Verifier struct {
-	key              any
+	key              any // nil if there is a finder
+	finder           *keyFinder
 	parser           *jwt.Parser
 	audience, issuer string
+	log              *refusalLog
 }
 
-// New returns a Verifier, or an error unless cfg has exactly one usable key.
+// A keyFinder holds Config.FindKeys. A function in the Verifier itself would make that incomparable.
+type keyFinder struct {
+	find func(context.Context, string) ([]any, error)
+}
+
+// New returns a Verifier, or an error unless cfg has exactly one usable key, or else FindKeys.
 func New(cfg Config) (*Verifier, error) {
-	key, algorithms, err := cfg.key()
+	key, err := cfg.key()
 	if err != nil {
 		return nil, fmt.Errorf("centrifugojwt: %w", err)
 	}
-	// The parser must accept an expired token, because a client gives up after a refusal.
-	parser := jwt.NewParser(jwt.WithValidMethods(algorithms), jwt.WithoutClaimsValidation())
-	return &Verifier{key, parser, cfg.Audience, cfg.Issuer}, nil
+
+	v := &Verifier{
+		key: key, audience: cfg.Audience, issuer: cfg.Issuer, log: newRefusalLog(cfg.Logger),
+		// The parser must accept an expired token, because a client gives up after a refusal.
+		parser: jwt.NewParser(jwt.WithoutClaimsValidation()),
+	}
+	if cfg.FindKeys != nil {
+		v.finder = &keyFinder{cfg.FindKeys}
+	}
+	return v, nil
 }
 
 // Configure makes a hub accept connection tokens. It sets AuthenticateFrame and Refresh, and returns
@@ -37,12 +53,15 @@ func New(cfg Config) (*Verifier, error) {
 // subscribes the token's channels.
 //
 // To add a check of your own, wrap both AuthenticateFrame and Refresh afterwards, and keep the
-// [Claims] in Identity.Data.
+// [Claims] in Identity.Data. Pass an identity whose Expires is in the past on unchanged: it is a
+// refusal that makes the client fetch another token.
 func (v *Verifier) Configure(cfg *wsfanout.Config) error {
 	if cfg.Authenticate != nil || cfg.AuthenticateFrame != nil || cfg.Refresh != nil {
 		return errors.New("centrifugojwt: the hub already has Authenticate, AuthenticateFrame or Refresh: " +
 			"leave them nil, and wrap the callbacks that Configure sets")
 	}
+
+	v.log.fallBackTo(cfg.Logger)
 	cfg.AuthenticateFrame, cfg.Refresh = v.authenticate, v.refresh
 	next := cfg.OnConnect
 	cfg.OnConnect = func(ctx context.Context, conn *wsfanout.Conn) error {
@@ -70,31 +89,64 @@ func claimsOf(id wsfanout.Identity) Claims {
 	return claims
 }
 
-// parse checks everything but a token's kind and times.
-func (v *Verifier) parse(token string) (*payload, error) {
+// errOutdated is the error for a token that cannot be verified, but says itself that it has expired.
+// An SDK fetches another token only if it is told of the expiry.
+var errOutdated error = lookupError{errors.New("the token has expired, and its key may have been retired")}
+
+// parse checks everything but a token's kind and times. With errOutdated, it returns a payload that
+// has only the unverified channel.
+func (v *Verifier) parse(ctx context.Context, token string) (*payload, error) {
 	p := new(payload)
-	_, err := v.parser.ParseWithClaims(token, p, func(*jwt.Token) (any, error) { return v.key, nil })
-	switch {
-	case err != nil:
-		return nil, forbidden(err.Error())
-	case v.audience != "" && !slices.Contains(p.Audience, v.audience):
-		return nil, forbidden("the token is for another audience")
-	case v.issuer != "" && p.Issuer != v.issuer:
-		return nil, forbidden("the token is from another issuer")
+	_, err := v.parser.ParseWithClaims(token, p, func(t *jwt.Token) (any, error) { return v.keysFor(ctx, t) })
+	if err != nil {
+		refused := v.refuseUnverified(err)
+		if v.finder != nil && p.expired() && !errors.Is(err, jwt.ErrTokenMalformed) {
+			return &payload{Channel: p.Channel}, errOutdated
+		}
+		return nil, refused
 	}
+
+	switch {
+	case v.audience != "" && !slices.Contains(p.Audience, v.audience):
+		return nil, v.log.forbid(refusedAudience)
+	case v.issuer != "" && p.Issuer != v.issuer:
+		return nil, v.log.forbid(refusedIssuer)
+	case p.early():
+		v.log.record(refusedEarly, "early_by", time.Until(p.NotBefore.Time).Round(time.Second))
+	}
+
+	p.raw, _ = v.parser.DecodeSegment(strings.Split(token, ".")[1]) // The parser has decoded it before.
 	return p, nil
 }
 
-func forbidden(cause string) error { return fmt.Errorf("%w: %s", wsfanout.ErrForbidden, cause) }
+// refuseUnverified records an error of the parser, and returns the error for the hub.
+func (v *Verifier) refuseUnverified(err error) error {
+	if lookup, ok := errors.AsType[lookupError](err); ok {
+		v.log.record(refusedLookup, "error", lookup.cause)
+		return lookup
+	}
 
-func (v *Verifier) authenticate(_ context.Context, token []byte) (wsfanout.Identity, error) {
-	p, err := v.parse(string(token))
+	v.log.record(refusalOf(err))
+	return forbidden(err.Error())
+}
+
+func (v *Verifier) authenticate(ctx context.Context, token []byte) (wsfanout.Identity, error) {
+	id, err := v.identify(ctx, string(token))
+	if errors.Is(err, errOutdated) {
+		return wsfanout.Identity{Expires: longAgo, Data: Claims{}}, nil
+	}
+	return id, err
+}
+
+func (v *Verifier) identify(ctx context.Context, token string) (wsfanout.Identity, error) {
+	p, err := v.parse(ctx, token)
 	if err != nil {
 		return wsfanout.Identity{}, err
 	}
 	if p.Channel != "" {
-		return wsfanout.Identity{}, forbidden(`a connection token must not have the claim "channel"`)
+		return wsfanout.Identity{}, v.log.forbid(refusedHasChannel)
 	}
+
 	id := wsfanout.Identity{User: p.Subject, Expires: p.expires(), Data: p.claims()}
 	if !p.usable() {
 		id.Expires = longAgo
@@ -105,10 +157,15 @@ func (v *Verifier) authenticate(_ context.Context, token []byte) (wsfanout.Ident
 // refresh refuses a token that changes a claim which takes effect only when connecting. The
 // connection then ends when its old token expires, and the client reconnects with the new claims.
 func (v *Verifier) refresh(ctx context.Context, old wsfanout.Identity, token string) (wsfanout.Identity, error) {
-	id, err := v.authenticate(ctx, []byte(token))
-	if err != nil || id.User != old.User { // The hub refuses another user.
+	id, err := v.identify(ctx, token)
+	if err != nil {
 		return id, err
 	}
+	if id.User != old.User { // The hub refuses it.
+		v.log.record(refusedUser)
+		return id, nil
+	}
+
 	before, after := claimsOf(old), claimsOf(id)
 	if !slices.Equal(before.Channels, after.Channels) || !bytes.Equal(before.Info, after.Info) {
 		// ErrForbidden would make the client give up.
@@ -117,17 +174,24 @@ func (v *Verifier) refresh(ctx context.Context, old wsfanout.Identity, token str
 	return id, nil
 }
 
-func (v *Verifier) grant(ctx context.Context, _ wsfanout.Identity, token string) (wscentrifuge.Grant, error) {
-	p, err := v.parse(token)
+func (v *Verifier) grant(ctx context.Context, id wsfanout.Identity, token string) (wscentrifuge.Grant, error) {
+	p, err := v.parse(ctx, token)
+	if errors.Is(err, errOutdated) {
+		return wscentrifuge.Grant{User: id.User, Channel: p.Channel, Expires: longAgo, UseBy: longAgo}, nil
+	}
 	if err != nil {
 		return wscentrifuge.Grant{}, err
 	}
 	if p.Channel == "" {
-		return wscentrifuge.Grant{}, forbidden(`a subscription token needs the claim "channel"`)
+		return wscentrifuge.Grant{}, v.log.forbid(refusedNoChannel)
 	}
 	if p.Client != nil && p.Client != "" && p.Client != ctx.Value(clientid.Key{}) {
-		return wscentrifuge.Grant{}, forbidden("the token is for another connection")
+		return wscentrifuge.Grant{}, v.log.forbid(refusedClient)
 	}
+	if p.Subject != id.User { // The endpoint refuses it.
+		v.log.record(refusedUser)
+	}
+
 	grant := wscentrifuge.Grant{User: p.Subject, Channel: p.Channel, Expires: p.expires(), Info: p.claims().Info}
 	if !p.usable() {
 		grant.UseBy = longAgo

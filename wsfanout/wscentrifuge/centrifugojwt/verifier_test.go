@@ -70,7 +70,7 @@ func TestNewNeedsOneUsableKey(t *testing.T) {
 		{}, {Secret: []byte{}}, {Secret: []byte("-----BEGIN PUBLIC KEY-----")},
 		{Secret: secret, PublicKey: make(ed25519.PublicKey, ed25519.PublicKeySize)},
 		{PublicKey: secret}, {PublicKey: (*rsa.PublicKey)(nil)}, {PublicKey: &ecdsa.PublicKey{}},
-		{PublicKey: ed25519.PublicKey{}},
+		{PublicKey: ed25519.PublicKey{}}, {Secret: secret, FindKeys: finds(nil).FindKeys},
 	} {
 		_, err := centrifugojwt.New(cfg)
 		require.ErrorContains(t, err, "centrifugojwt: Config.", "%+v", cfg)
@@ -94,11 +94,18 @@ func TestKeyFixesTheAlgorithm(t *testing.T) {
 			cfg = centrifugojwt.Config{PublicKey: private.Public()}
 			wrongSecret = must(x509.MarshalPKIXPublicKey(cfg.PublicKey))
 		}
-		s := newServer(t, cfg)
-		s.refuses(s.connect(must(jwt.New(jwt.SigningMethodHS256).SignedString(wrongSecret))))
-		for name, key := range keys {
-			_, err := s.connect(must(jwt.New(jwt.GetSigningMethod(name)).SignedString(key)))
-			require.Equal(t, slices.Contains(valid, name), err == nil, "%s with a key for %s: %v", name, valid, err)
+
+		found := cfg.PublicKey
+		if found == nil {
+			found = secret
+		}
+		for _, cfg := range []centrifugojwt.Config{cfg, finds(nil, found)} {
+			s := newServer(t, cfg)
+			s.refuses(s.connect(must(jwt.New(jwt.SigningMethodHS256).SignedString(wrongSecret))))
+			for name, key := range keys {
+				_, err := s.connect(must(jwt.New(jwt.GetSigningMethod(name)).SignedString(key)))
+				require.Equal(t, slices.Contains(valid, name), err == nil, "%s with a key for %s: %v", name, valid, err)
+			}
 		}
 	}
 }
@@ -187,12 +194,17 @@ func TestIssuersClockMayBeAhead(t *testing.T) {
 func TestClaims(t *testing.T) {
 	s := newServer(t, centrifugojwt.Config{Secret: secret})
 	require.Equal(t,
-		wsfanout.Identity{User: "ann", Data: centrifugojwt.Claims{Channels: []string{"b"}, Info: []byte("8"), Meta: []byte("9")}},
+		wsfanout.Identity{User: "ann", Data: centrifugojwt.Claims{
+			Channels: []string{"b"}, Info: []byte("8"), Meta: []byte("9"),
+			Raw: []byte(`{"b64info":"OA==","channels":["a"],"info":7,"meta":9,"sub":"ann","subs":{"b":{"data":1}}}`),
+		}},
 		must(s.connect(sign(claims{
 			"sub": "ann", "channels": []string{"a"}, "subs": claims{"b": claims{"data": 1}},
 			"info": 7, "b64info": "OA==", "meta": 9,
 		}))))
-	require.Equal(t, wsfanout.Identity{User: "ann", Data: centrifugojwt.Claims{Channels: []string{"a"}}},
+	require.Equal(t, wsfanout.Identity{User: "ann", Data: centrifugojwt.Claims{
+		Channels: []string{"a"}, Raw: []byte(`{"Channels":["a"],"Sub":"ann","client":7}`),
+	}},
 		must(s.connect(sign(claims{"Sub": "ann", "Channels": []string{"a"}, "client": 7}))))
 }
 

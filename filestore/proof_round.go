@@ -23,6 +23,10 @@ func (p *Proof) runRound(ctx context.Context) {
 		return
 	}
 	err := p.checkLocal(ctx, alive)
+	if ctx.Err() != nil { // A stop says nothing about the store.
+		return
+	}
+
 	p.mu.Lock()
 	p.stats.Rounds++
 	if (err == nil) != (p.storageErr == nil) && p.firstRoundDone {

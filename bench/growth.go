@@ -53,7 +53,10 @@ func backlogRows(b *bench, engine string) {
 	apps := g.open(10)
 	g.run(apps)
 
-	took := g.relay(g.subscribe(apps[1]), rows)
+	sub := g.subscribe(apps[1])
+	g.insert(rows, outboxColumns, `'orders', {n}`)
+	uncommitted := g.work("outbox").rows // Polls pass over the import for as long as it takes.
+	took := timeBurst(g.ctx, sub, rows, func() error { return nil })
 	time.Sleep(statisticsLag)
 
 	var publishes float64
@@ -62,7 +65,8 @@ func backlogRows(b *bench, engine string) {
 	}
 	b.report(
 		b.growthRow("publishes", "per row", publishes/rows).atMost(1, 1.5, "1.5"),
-		b.growthRow("reads", "per row", g.work("outbox").rows/rows).atMost(1, 30, "30"),
+		b.growthRow("reads", "per row", (g.work("outbox").rows-uncommitted)/rows).atMost(1, 30, "30"),
+		b.growthRow("reads.uncommitted", "per row", uncommitted/rows),
 		b.growthRow("time", "ms", took),
 	)
 }

@@ -55,7 +55,7 @@ func loopRows(b *bench, engine string) {
 func countLoops(b *bench, engine string, nodes, rows int) {
 	g := newGrowthRig(engine)
 	defer g.end()
-	apps := g.open(nodes)
+	got(0, g.open(1)[0].Close()) // This creates the tables. A file store is measured when it opens.
 
 	tomorrow := time.Now().Add(24 * time.Hour)
 	g.insertExpiring(rows, time.Now().Add(-time.Minute))
@@ -67,7 +67,7 @@ func countLoops(b *bench, engine string, nodes, rows int) {
 		fmt.Sprintf(`CONCAT(n), %d, 'every 24h0m0s', '', 'nop', 'default', '{}', 'latest', 'skip', 0,1,0,0,0,0,0`,
 			tomorrow.UnixMicro()))
 	g.analyze()
-	g.run(apps)
+	g.run(g.open(nodes))
 	time.Sleep(statisticsLag)
 
 	start := map[string]tableWork{}

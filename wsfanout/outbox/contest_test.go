@@ -120,3 +120,20 @@ func TestLargeBacklogIsCountedRarely(t *testing.T) {
 		require.Equal(t, 10, backlog(), "a small backlog is always exact")
 	})
 }
+
+func TestSlowCountsAreLeftToTheOldestMember(t *testing.T) {
+	for covered, want := range map[bool]int{false: 14, true: 2} {
+		bubble.Test(t, func(t *testing.T) {
+			driver, dsn := lab.SQLite(t)
+			db, m := metered(t, driver, dsn, 0)
+			n := plain(t, db)
+			m.delay = time.Second / 2
+			m.queries.Store(0)
+
+			ctx, cancel := context.WithTimeout(t.Context(), 20500*time.Millisecond)
+			defer cancel()
+			n.MeasureUntil(ctx, covered)
+			require.EqualValues(t, want, m.queries.Load())
+		})
+	}
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
 )
 
 const (
@@ -19,51 +21,76 @@ type tally struct {
 	until time.Time // when rows must be counted again
 }
 
-// limit returns how many rows to count now.
-func (t *tally) limit() int {
-	if time.Now().Before(t.until) {
-		return quickCount
+// complete returns the figure for a count that has stopped at quickCount. If count fails, it is not
+// repeated soon either: on an overloaded server, those attempts would starve the relay.
+func (t *tally) complete(quick int, count func() (int, error)) int {
+	if quick < quickCount {
+		*t = tally{}
+	} else if !time.Now().Before(t.until) {
+		rest := fullCount * countRest
+		if rows, err := count(); err == nil {
+			t.rows = rows
+			rest = time.Duration(rows) * countRest
+		}
+		t.until = time.Now().Add(rest)
 	}
-	return fullCount
+	return max(t.rows, quick)
 }
 
-// update takes the result of a count up to limit, and returns the figure to report.
-func (t *tally) update(counted, limit int) int {
-	if counted < limit || limit == fullCount {
-		t.rows = counted
-		t.until = time.Now().Add(time.Duration(counted) * countRest)
+// measureLoop calls measure every second. A count that finds nothing is slow if it has passed over
+// the rows of an import that has not committed, and the counts of many nodes would starve that
+// import. A node therefore rests after such a count, provided that an older member polls.
+func (o *Outbox) measureLoop(ctx context.Context) {
+	for ctx.Err() == nil {
+		began := time.Now()
+		o.measure(ctx)
+
+		rest := time.Second
+		if o.Stats().Backlog == 0 && o.duty.Covered("") {
+			rest = min(max(rest, 20*time.Since(began)), rescanInterval)
+		}
+		_ = backoff.Sleep(ctx, rest)
 	}
-	return max(t.rows, counted)
 }
 
 // count returns the fields of Stats that describe the table. Only measure calls it.
 func (o *Outbox) count(ctx context.Context) (Stats, error) {
-	maxPending := o.pendingTally.limit()
-	maxAside := o.asideTally.limit()
-	s, span, err := o.table.backlog(ctx, o.watermark.level.Load(), maxPending, maxAside)
+	s, span, err := o.table.backlog(ctx, o.watermark.level.Load(), quickCount)
 	if err != nil {
 		return s, err
 	}
 
-	s.Backlog = int(min(int64(o.pendingTally.update(s.Backlog, maxPending)), span))
-	s.SetAside = o.asideTally.update(s.SetAside, maxAside)
+	pending := o.pendingTally.complete(s.Backlog, func() (int, error) {
+		return o.table.countAll(ctx, o.table.allPending())
+	})
+	s.Backlog = int(min(int64(pending), span))
+	s.SetAside = o.asideTally.complete(s.SetAside, func() (int, error) {
+		return o.table.countAll(ctx, o.table.using("nines_outbox_sent")+` WHERE sent_at<0`)
+	})
 	return s, nil
+}
+
+// countAll counts up to fullCount rows of a FROM and WHERE clause. It needs only the index.
+func (t table) countAll(ctx context.Context, from string) (n int, err error) {
+	err = t.get(ctx, `SELECT COUNT(*) FROM (SELECT id FROM `+from+` ORDER BY sent_at, id LIMIT `+t.limit(fullCount)+`) t`, &n)
+	return n, err
 }
 
 // backlog counts the pending rows above an ID and the rows that are set aside, each up to a limit.
 // span is the number of IDs from the oldest pending row on, and so bounds the pending rows.
-func (t table) backlog(ctx context.Context, above int64, maxPending, maxAside int) (s Stats, span int64, err error) {
+func (t table) backlog(ctx context.Context, above int64, limit int) (s Stats, span int64, err error) {
 	pending := t.allPending()
 	if above != 0 {
 		pending += fmt.Sprint(` AND id>`, above)
 	}
 
+	// MAX passes over the rows of an import that has not committed, so it is used only if needed.
 	var age int64
 	err = t.get(ctx, fmt.Sprintf(`SELECT COUNT(*), COALESCE(%s-MIN(created_at), 0),
-		COALESCE((SELECT MAX(id) FROM nines_outbox)-MIN(id)+1, 0),
+		CASE WHEN COUNT(*)>0 THEN (SELECT MAX(id) FROM nines_outbox)-MIN(id)+1 ELSE 0 END,
 		(SELECT COUNT(*) FROM (SELECT id FROM nines_outbox WHERE sent_at<0 ORDER BY sent_at, id LIMIT %s) aside)
 		FROM (SELECT id, created_at FROM %s ORDER BY sent_at, id LIMIT %s) unsent`,
-		t.now, t.limit(maxAside), pending, t.limit(maxPending)),
+		t.now, t.limit(limit), pending, t.limit(limit)),
 		&s.Backlog, &age, &span, &s.SetAside)
 	s.Oldest = time.Duration(age) * time.Microsecond
 	return s, span, err

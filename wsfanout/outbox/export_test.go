@@ -1,6 +1,23 @@
 package outbox
 
-import "context"
+import (
+	"context"
+
+	"github.com/nines-go/nines/internal/duty"
+)
+
+// coveredDuty imitates a cluster in which an older member polls.
+type coveredDuty struct{ duty.Unshared }
+
+func (coveredDuty) Covered(string) bool { return true }
+
+// MeasureUntil measures the backlog until ctx ends.
+func (o *Outbox) MeasureUntil(ctx context.Context, covered bool) {
+	if covered {
+		o.duty = coveredDuty{}
+	}
+	o.measureLoop(ctx)
+}
 
 // Measure updates the fields of Stats that describe the table.
 func (o *Outbox) Measure(ctx context.Context) { o.measure(ctx) }

@@ -54,7 +54,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { every(work, time.Second, o.watchRivals) })
 
 	sweeps := connbudget.Sweep(work)
-	wg.Go(func() { every(sweeps, time.Second, o.measure) })
+	wg.Go(func() { o.measureLoop(sweeps) })
 	wg.Go(func() { every(sweeps, min(time.Minute, o.cfg.Retention), o.clean) })
 	wg.Go(func() { every(sweeps, time.Minute, o.watchSnapshots) })
 	wg.Go(func() { every(sweeps, 2*time.Second, o.cleanAfterFailure) })

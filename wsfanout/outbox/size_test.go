@@ -30,7 +30,8 @@ import (
 type meter struct {
 	driver  driver.Driver
 	dsn     string
-	rate    int // bytes per second, or 0
+	rate    int           // bytes per second, or 0
+	delay   time.Duration // of each query
 	link    chan struct{}
 	total   atomic.Int64
 	queries atomic.Int64
@@ -75,6 +76,7 @@ type meteredStmt struct {
 
 func (s meteredStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	s.m.queries.Add(1)
+	time.Sleep(s.m.delay)
 	rows, err := s.Stmt.(driver.StmtQueryContext).QueryContext(context.WithoutCancel(ctx), args)
 	return &meteredRows{Rows: rows, m: s.m, ctx: ctx}, err
 }

@@ -59,7 +59,7 @@ func (o *Outbox) warnIfUnrelayed() {
 	if !running && !o.life.Closed() {
 		ctx, cancel := context.WithTimeout(context.Background(), o.timeouts.step)
 		defer cancel()
-		if s, _, err := o.table.backlog(ctx, 0, fullCount, 0); err == nil && s.Oldest > 10*o.cfg.Poll {
+		if s, _, err := o.table.backlog(ctx, 0, fullCount); err == nil && s.Oldest > 10*o.cfg.Poll {
 			o.cfg.Logger.Warn("outbox messages are not being relayed: call Run on a node with a hub, "+
 				"or add the outbox to the parts of nines.Run", "waiting", s.Backlog, "oldest", s.Oldest)
 			return

@@ -63,8 +63,9 @@ const (
 // Proxy returns a handler that makes a server active on the leader and standby on all other nodes.
 // On the leader it calls handler. On other nodes it forwards the request to the leader's handler
 // over the cluster's links, including streamed bodies, trailers and upgrades such as WebSockets.
-// The handler sees the client's address, host, headers, path values and TLS state, but not the
-// values that outer middleware has put in the context. Call Proxy on every node, before Run.
+// The handler sees the client's address, host, headers and TLS state, and the path values of
+// http.ServeMux, but not the values that outer middleware has put in the context. Call Proxy on
+// every node, before Run.
 //
 // The handler runs only while IsLeader is true, or in a handover before the successor leads. When
 // the leadership ends, the contexts of its requests end and its hijacked connections are closed. A

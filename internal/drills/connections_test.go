@@ -56,6 +56,7 @@ func dropDeadlines(r *rig) { r.config.Timeout = 0 }
 // from a silent connection, so the program's own queries would lose the whole pool for good.
 func expectSilence(r *rig) {
 	if r.setup.driver == "postgres" && r.setup.pool != "router" {
+		r.config.MayHang = true
 		r.config.IdleTime = time.Second
 		r.config.BusyConns = 0
 		r.config.MaxConns += appConns
@@ -104,7 +105,7 @@ func fullPool(r *rig, hold func()) {
 
 func slowLink(r *rig, hold func()) {
 	const roundTrip = 20 * time.Millisecond
-	defer r.fault(laws.Fault{Name: "slow link", Borrows: r.setup.slowConns()})()
+	defer r.fault(laws.Fault{Name: "slow link"})()
 	for _, n := range r.nodes {
 		n.link.SetDelay(roundTrip / 2)
 		defer n.link.SetDelay(0)

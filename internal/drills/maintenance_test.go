@@ -165,7 +165,7 @@ func (d *database) alterBehindTransaction(table string, hold func()) {
 
 // alterJobTable is what an upgrade of the library does during a backup.
 func alterJobTable(r *rig, hold func()) {
-	defer r.fault(laws.Fault{Name: "alter", Blocks: needJobTable, Borrows: r.setup.slowConns()})()
+	defer r.fault(laws.Fault{Name: "alter", Blocks: needJobTable})()
 	r.db.alterBehindTransaction("nines_jobs", hold)
 }
 
@@ -189,7 +189,7 @@ func readOnly(r *rig, hold func()) {
 
 // bulk commits a backlog into the outbox, which a slow reader follows.
 func bulk(r *rig, _ func()) {
-	defer r.fault(laws.Fault{Name: "bulk commit", Borrows: r.setup.slowConns()})()
+	defer r.fault(laws.Fault{Name: "bulk commit"})()
 
 	committed := func() {}
 	if r.db.isSQLite() {

@@ -28,6 +28,7 @@ type programConfig struct {
 	Driver, Pool              string
 	DSN, ReaderDSN            string
 	Replicas                  []string
+	MayHang                   bool // the driver will not return from some connections
 	MovingSource              bool // the command "move source" applies
 	Pooler, Listener          bool
 	MaxConns, BackgroundConns int

@@ -28,7 +28,7 @@ const uncommitted = "none"
 
 // headCommit returns the commit whose code is in the working tree.
 func headCommit() string {
-	changes, err := exec.Command("git", "-C", "../..", "status", "--porcelain", "--", ":!docs", ":!*.md").Output()
+	changes, err := exec.Command("git", "--no-optional-locks", "-C", workingTree, "status", "--porcelain", "--", ":!docs", ":!*.md").Output()
 	if err != nil || len(changes) > 0 {
 		return uncommitted
 	}

@@ -1,6 +1,7 @@
 package drills
 
 import (
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -49,8 +50,7 @@ type rig struct {
 
 // run takes a new cluster through an event, and returns its history.
 func (r *rig) run(e event) *laws.History {
-	r.startServers(e)
-	r.startNodes()
+	r.start(e)
 
 	bystander := r.bystander()
 	finishers := []func(){
@@ -70,6 +70,17 @@ func (r *rig) run(e event) *laws.History {
 	h := r.conclude()
 	h.Stop = r.stopNodes()
 	return h
+}
+
+// starting admits few cells at a time, because a start takes more of the processor than an event.
+var starting = make(chan struct{}, runtime.NumCPU())
+
+func (r *rig) start(e event) {
+	starting <- struct{}{}
+	defer func() { <-starting }()
+
+	r.startServers(e)
+	r.startNodes()
 }
 
 // bystander returns a web node that does not lead, and that events therefore do not strike.

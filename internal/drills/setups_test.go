@@ -13,8 +13,7 @@ const (
 	appConns        = 10
 	backgroundConns = 8 // of a second pool
 	libraryConns    = 6 // what a single pool adds for the library
-	pollConns       = 2 // what the library borrows for polls, sweeps and checks
-	lockedConns     = 8 // the most that it holds while one table is locked
+	shareConns      = 8 // the most that the library holds while a part is busy or its table locked
 	connectTimeout  = 5 * time.Second
 )
 
@@ -107,13 +106,10 @@ func (s setup) shares() map[string]laws.Share {
 		reserved++ // for notifications
 	}
 	return map[string]laws.Share{
-		"all pools":              {Usual: reserved + pollConns, Reserved: reserved},
+		"all pools":              {Usual: shareConns, Reserved: reserved},
 		"the application's pool": {Usual: 1}, // for its check, beside a background pool
 	}
 }
-
-// slowConns returns how far the library may exceed its usual share while one part's statements wait.
-func (s setup) slowConns() int { return lockedConns - s.shares()["all pools"].Usual }
 
 // These are the operations that a fault can block, by what they need.
 var (

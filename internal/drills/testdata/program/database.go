@@ -44,7 +44,19 @@ func insert(ctx context.Context, db execer, kind, name string, term uint64) erro
 func (p *program) inTx(ctx context.Context, fn func(*sql.Tx) error) error {
 	defer p.borrow()()
 
-	tx, err := p.db.BeginTx(ctx, nil)
+	begin := p.db.BeginTx
+	if p.MayHang {
+		// database/sql rolls back in the background when ctx ends. Close waits for that, so a connection
+		// that is lost there still counts as the application's.
+		conn, err := p.db.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		begin = conn.BeginTx
+	}
+
+	tx, err := begin(ctx, nil)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ type config struct {
 	MaxConns, BackgroundConns             int
 	Epoch                                 time.Time
 	Interval, Timeout, Lifetime, IdleTime time.Duration
-	Bursts                                bool
+	Bursts, MayHang                       bool
 }
 
 type program struct {

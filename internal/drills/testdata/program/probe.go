@@ -101,10 +101,11 @@ func (p *program) requestWithin(timeout time.Duration, op string, fn call) error
 }
 
 // isDriverTimeout reports whether the data source's connect timeout has ended a call. A router must
-// connect again instead.
+// connect again for a call without a deadline.
 func (p *program) isDriverTimeout(err error) bool {
 	netErr, ok := errors.AsType[net.Error](err)
-	return ok && netErr.Timeout() && p.Pool != "router"
+	mustRetry := p.Pool == "router" && p.Timeout == 0
+	return ok && netErr.Timeout() && !mustRetry
 }
 
 func withTimeout(timeout time.Duration) (context.Context, context.CancelFunc) {

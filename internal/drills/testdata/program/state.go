@@ -105,9 +105,11 @@ func (p *program) addCache(context.Context) {
 		})
 	}
 
-	p.onEveryNode("hit", func(ctx context.Context, r *record) error {
-		loaded, err := times.Get(ctx, "constant")
-		r.Refused = loaded >= r.Start
-		return err
+	p.eachSecond(func(ctx context.Context) {
+		p.record("hit", func(r *record) error {
+			loaded, err := times.Get(ctx, "constant")
+			r.Refused = loaded >= r.Start
+			return err
+		})
 	})
 }

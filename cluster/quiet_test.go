@@ -97,3 +97,25 @@ func TestShutdownWarnsOnlyOfPeersThatHaveNotFailed(t *testing.T) {
 		require.NotRegexp(t, "(?m)dropping messages.*"+lost.ID(), lines)
 	})
 }
+
+// slowSeeds is a Discovery whose reads, with one tick, take as long as the shortest pause.
+type slowSeeds struct{ cluster.Discovery }
+
+func (d slowSeeds) Seeds(ctx context.Context, clusterName string) ([]cluster.Entry, error) {
+	time.Sleep(750 * time.Millisecond)
+	return d.Discovery.Seeds(ctx, clusterName)
+}
+
+func TestSlowStartIsNoPause(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		var log warningLog
+		n := start(t, slowSeeds{net.Discovery()}, func(c *cluster.Config) {
+			named(net, "a")(c)
+			c.Logger = log.logger()
+		})
+
+		time.Sleep(5 * time.Second)
+		agree(t, n)
+		require.NotContains(t, log.take(), "paused")
+	})
+}

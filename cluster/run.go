@@ -111,6 +111,8 @@ func (n *Node) runCluster(ctx context.Context) error {
 	if err := w.SetID(n.ID()); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
+
+	n.roster.pause.reset() // The wait for the seeds was no pause, and no peer has this node as a member yet.
 	if err := n.initLinks(); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}

@@ -172,7 +172,7 @@ var plants = []plant{
 
 	// Guest
 	{
-		name: "parked-connection-is-kept", cell: "pgx/stall-4s", violation: `^guest: .* has kept \d+ connections`,
+		name: "parked-connection-is-kept", cell: "pgx/stall-4s", violation: `^guest: .* has kept \d+ connections .* after its stop`,
 		file: "internal/connbudget/conn.go", anchor: "intact = c.budget.unpark(k.parked)",
 		code: `ANCHOR; REACHED; return`,
 	},

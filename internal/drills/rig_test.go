@@ -107,7 +107,7 @@ func (r *rig) auditFiles(n *node) {
 	n.begin("audit", keys...)
 }
 
-// stopNodes shuts all nodes down at once, and returns their log lines and failed exits.
+// stopNodes shuts all nodes down at once, and returns their log lines, leftovers and failed exits.
 func (r *rig) stopNodes() []laws.Record {
 	since := r.now()
 
@@ -118,7 +118,7 @@ func (r *rig) stopNodes() []laws.Record {
 	stopping.Wait()
 
 	h := r.snapshot()
-	records := slices.Concat(h.Select("log", ""), h.Select("exit", ""))
+	records := slices.Concat(h.Select("log", ""), h.Select("exit", ""), h.Select("leftovers", ""))
 	return slices.DeleteFunc(records, func(record laws.Record) bool { return record.End < since })
 }
 

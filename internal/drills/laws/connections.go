@@ -68,6 +68,12 @@ func (h *History) judgeShares(violate report) {
 		}
 	}
 
+	for _, r := range h.Stop {
+		if r.Op == "leftovers" && r.Value > 0 {
+			violate(r.End, "the library has kept %d connections on %s after its stop", r.Value, r.Node)
+		}
+	}
+
 	for _, r := range h.Unreturned() {
 		violate(r.End, "the library has kept %d connections of %s on %s, and reserves only %d", r.Value, r.Name, r.Node, h.Shares[r.Name].Reserved)
 	}

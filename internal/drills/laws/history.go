@@ -42,7 +42,7 @@ type History struct {
 	Faults  []Fault
 	Records []Record // in the order of their arrival
 	Ledger  []Row    // the application's table, in the order of its IDs
-	Stop    []Record // the log lines and failed exits after End, when all nodes shut down
+	Stop    []Record // the log lines, leftovers and failed exits after End, when all nodes shut down
 
 	byOp map[string][]*Record // the index of Select, after whose first call only Add may change Records
 }

@@ -129,6 +129,7 @@ func TestLaws(t *testing.T) {
 
 		"exceeded share":         {"guest.*held 7", steps{change("share", 20*s, 22*s, holdSeven)}},
 		"borrowed share":         {"", steps{func(h *History) { h.Faults[0].Borrows = 1 }, change("share", 20*s, 22*s, holdSeven)}},
+		"lost connection":        {"guest.*after its stop", steps{func(h *History) { h.Stop = []Record{{Op: "leftovers", Value: 1}} }}},
 		"kept connection":        {"guest.*kept 5", steps{change("share", 20*s, 60*s, exceed)}},
 		"delayed read times out": {"", steps{blocks("reads"), change("reads", 20*s, 20*s, timeOut)}},
 		"spared read times out":  {"guest.*reads", steps{blocks("jobs"), change("reads", 20*s, 20*s, timeOut)}},

@@ -110,6 +110,7 @@ func main() {
 		server = &http.Server{Addr: p.Addr, Handler: p.mux}
 	}
 	check(p.app.Serve(ctx, server))
+	p.recordLeftovers()
 }
 
 func (p *program) isWeb() bool { return p.Addr != "" }

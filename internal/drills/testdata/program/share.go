@@ -62,14 +62,32 @@ func (p *program) linger() {
 
 // addShares records how many connections the library holds.
 func (p *program) addShares(context.Context) {
-	ofApplication := func() int64 { return max(0, int64(p.pool.Stats().InUse)-p.borrowed.Load()) }
-	if p.background == nil {
-		p.sampleShare("all pools", ofApplication)
-		return
+	p.sampleShare("all pools", p.heldOfAll)
+	if p.background != nil {
+		p.sampleShare("the application's pool", p.heldOfApplication)
 	}
+}
 
-	p.sampleShare("the application's pool", ofApplication)
-	p.sampleShare("all pools", func() int64 { return ofApplication() + int64(p.background.Stats().InUse) })
+func (p *program) heldOfApplication() int64 {
+	return max(0, int64(p.pool.Stats().InUse)-p.borrowed.Load())
+}
+
+func (p *program) heldOfAll() int64 {
+	if p.background == nil {
+		return p.heldOfApplication()
+	}
+	return p.heldOfApplication() + int64(p.background.Stats().InUse)
+}
+
+// recordLeftovers records the connections that the library still holds well after it has stopped.
+// While it runs, one that it has lost looks like one that it has reserved.
+func (p *program) recordLeftovers() {
+	const timeout = 5 * time.Second
+	held := p.heldOfAll()
+	for end := p.now() + timeout; held > 0 && p.now() < end; held = p.heldOfAll() {
+		time.Sleep(poolTick)
+	}
+	p.observe("leftovers", "", held)
 }
 
 // sampleShare records the median of each second, which leaves out the brief statements.

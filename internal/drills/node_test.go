@@ -98,10 +98,11 @@ func (n *node) config() programConfig {
 }
 
 // source returns the program's data source for addr, with a connect timeout if the manual of its
-// version asks for one.
+// version asks for one. A program without deadlines has none.
 func (r *rig) source(addr string) string {
 	source := r.db.appSource(addr)
-	if r.setup.driver == "postgres" || isAtLeast(r.t, r.version, firstWithBackgroundPool) {
+	taught := r.setup.driver == "postgres" || isAtLeast(r.t, r.version, firstWithBackgroundPool)
+	if taught && r.config.Timeout > 0 {
 		source += fmt.Sprintf(r.db.either("&connect_timeout=%.0f", "?timeout=%.0fs"), connectTimeout.Seconds())
 	}
 	return source

@@ -12,9 +12,11 @@ func (p *program) useBackgroundPool(ctx context.Context, opts *ha.Options) {
 	switch {
 	case p.BackgroundConns == 0:
 	case p.Pool == "router":
-		p.background = p.openRouter(ctx, p.BackgroundConns, nil).Master().DB()
+		router := p.openRouter(ctx, p.BackgroundConns, nil)
+		opts.BackgroundDB = router.Master().DB()
+		p.backgroundStats = masterStats(router)
 	default:
-		p.background = pools[p.Pool](p, ctx, p.BackgroundConns)
+		opts.BackgroundDB = pools[p.Pool](p, ctx, p.BackgroundConns)
+		p.backgroundStats = opts.BackgroundDB.Stats
 	}
-	opts.BackgroundDB = p.background
 }

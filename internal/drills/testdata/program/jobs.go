@@ -12,7 +12,7 @@ import (
 // Each node runs two slow jobs that overlap, so that one is in flight whenever a fault strikes.
 const (
 	slowWorkers = 2
-	slowJobTime = 3500 * time.Millisecond
+	slowJobTime = 3 * time.Second
 )
 
 // A task adds one row to the ledger. A scheduled one has no Name.
@@ -63,11 +63,8 @@ func (p *program) work(ctx context.Context, job *jobs.Job[task]) error {
 	}
 
 	if job.Args.Slow {
-		p.slowJobs.Add(1)
-		defer p.slowJobs.Add(-1)
-
 		p.observe("attempt", name, int64(job.Attempt))
-		sleep(ctx, slowJobTime)
+		p.workSlowly(ctx)
 	}
 
 	return p.request(op, func(ctx context.Context, r *record) error {
@@ -87,6 +84,20 @@ func (p *program) work(ctx context.Context, job *jobs.Job[task]) error {
 			return tx.Commit()
 		})
 	})
+}
+
+// workSlowly takes slowJobTime. It takes up to twice that while no other slow job runs on this node.
+func (p *program) workSlowly(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 2*slowJobTime)
+	defer cancel()
+
+	p.slowJobs.Add(1)
+	for live := sleep(ctx, slowJobTime); live; live = sleep(ctx, poolTick) {
+		if p.slowJobs.CompareAndSwap(slowWorkers, slowWorkers-1) {
+			return
+		}
+	}
+	p.slowJobs.Add(-1)
 }
 
 // setReminders adds a schedule for each of several customers.

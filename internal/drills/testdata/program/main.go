@@ -47,11 +47,12 @@ type program struct {
 	mux   *http.ServeMux
 	loops []func(context.Context) // run while the program serves
 
-	db         *sql.DB                // takes the application's statements
-	pool       *sql.DB                // is db, or the master's pool of a router
-	background *sql.DB                // nil with one pool
-	borrowed   atomic.Int64           // see borrow
-	source     atomic.Pointer[string] // see connector
+	db              *sql.DB                // takes the application's statements
+	pool            *sql.DB                // is db, or the master's pool of a router
+	stats           func() sql.DBStats     // of the connections behind pool
+	backgroundStats func() sql.DBStats     // nil with one pool
+	borrowed        atomic.Int64           // see borrow
+	source          atomic.Pointer[string] // see connector
 
 	elector         *election.Elector
 	mutex, ownMutex *election.Mutex

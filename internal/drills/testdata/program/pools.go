@@ -24,12 +24,14 @@ func (p *program) open(ctx context.Context, opts *ha.Options) {
 		router := p.openRouter(ctx, p.MaxConns, p.Replicas)
 		p.db = router.DB()
 		p.pool = router.Master().DB()
+		p.stats = masterStats(router)
 		p.app = must(ha.Open(ctx, router, clusterName, opts))
 		return
 	}
 
 	p.pool = pools[p.Pool](p, ctx, p.MaxConns)
 	p.db = p.pool
+	p.stats = p.pool.Stats
 	p.app = must(ha.Open(ctx, p.pool, clusterName, opts))
 }
 
@@ -57,6 +59,11 @@ func (p *program) openRouter(ctx context.Context, size int, replicas []string) *
 		cfg.Connector = func(string) (driver.Connector, error) { return p.connector(), nil }
 	}
 	return must(dbrouter.Open(ctx, cfg))
+}
+
+// masterStats describes a router's connections. Its handles would count waiting calls too.
+func masterStats(router *dbrouter.Router) func() sql.DBStats {
+	return func() sql.DBStats { return router.Stats().Sources[0].Pool }
 }
 
 // A connector gives each new connection the data source that the drills have sent last. It stands

@@ -100,12 +100,10 @@ func (p *program) requestWithin(timeout time.Duration, op string, fn call) error
 	}
 }
 
-// isDriverTimeout reports whether the data source's connect timeout has ended a call. A router must
-// connect again for a call without a deadline.
+// isDriverTimeout reports whether the data source's connect timeout has ended a call.
 func (p *program) isDriverTimeout(err error) bool {
 	netErr, ok := errors.AsType[net.Error](err)
-	mustRetry := p.Pool == "router" && p.Timeout == 0
-	return ok && netErr.Timeout() && !mustRetry
+	return ok && netErr.Timeout() && p.Timeout > 0
 }
 
 func withTimeout(timeout time.Duration) (context.Context, context.CancelFunc) {

@@ -63,20 +63,20 @@ func (p *program) linger() {
 // addShares records how many connections the library holds.
 func (p *program) addShares(context.Context) {
 	p.sampleShare("all pools", p.heldOfAll)
-	if p.background != nil {
+	if p.backgroundStats != nil {
 		p.sampleShare("the application's pool", p.heldOfApplication)
 	}
 }
 
 func (p *program) heldOfApplication() int64 {
-	return max(0, int64(p.pool.Stats().InUse)-p.borrowed.Load())
+	return max(0, int64(p.stats().InUse)-p.borrowed.Load())
 }
 
 func (p *program) heldOfAll() int64 {
-	if p.background == nil {
+	if p.backgroundStats == nil {
 		return p.heldOfApplication()
 	}
-	return p.heldOfApplication() + int64(p.background.Stats().InUse)
+	return p.heldOfApplication() + int64(p.backgroundStats().InUse)
 }
 
 // recordLeftovers records the connections that the library still holds well after it has stopped.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/cluster/cache"
@@ -81,11 +82,11 @@ func (p *program) addLimits(ctx context.Context) {
 }
 
 // addCache caches the time at which each load began, which shows whether an entry has survived an
-// invalidation. One key loads so slowly that invalidations overtake it, and one is never invalidated.
+// invalidation. Some keys load so slowly that invalidations overtake them, and one is never invalidated.
 func (p *program) addCache(context.Context) {
 	load := func(ctx context.Context, key string) (time.Duration, error) {
 		began := p.now()
-		if key == "slow" {
+		if strings.HasPrefix(key, "slow") {
 			sleep(ctx, thinkTime)
 		}
 		return began, nil
@@ -94,7 +95,24 @@ func (p *program) addCache(context.Context) {
 	check(p.app.Add(times))
 
 	keys := []string{"quick", "slow"}
-	p.onWebNodes("cache", func(ctx context.Context, _ *record) error { return times.Invalidate(ctx, keys...) })
+	p.onWebNodes("cache", func(ctx context.Context, r *record) error {
+		loading := "slow " + r.Name
+		go times.Get(context.Background(), loading)
+		sleep(ctx, thinkTime/3)
+
+		invalidated := p.now()
+		if err := times.Invalidate(ctx, append(keys, loading)...); err != nil {
+			return err
+		}
+
+		time.AfterFunc(thinkTime, func() {
+			if loaded, err := times.Get(context.Background(), loading); err == nil && loaded < invalidated {
+				p.write(record{Op: "overtaken load", Start: invalidated, Wrong: "the cache has kept an invalidated entry"})
+			}
+		})
+		return nil
+	})
+
 	for _, key := range keys {
 		p.repeat(watchInterval, 0, func(ctx context.Context) {
 			p.record("lookup", func(r *record) error {

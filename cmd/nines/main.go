@@ -53,6 +53,7 @@ func main() {
 		{Name: "wait", Summary: "wait until it is safe to replace the next node", Run: program.Wait},
 		{Name: "forget", Summary: "stop reporting a node that is down and will not return", Run: program.Forget},
 		{Name: "bundle", Summary: "save diagnostics from all nodes in one zip file", Run: program.Bundle},
+		{Name: "version", Summary: "print the version of this command", Run: version},
 	})
 }
 

@@ -19,7 +19,6 @@ func TestNestedModulesInstallInAFreshModule(t *testing.T) {
 	lab.Need(t, "the Git history", exec.Command("git", "cat-file", "-e", "HEAD~").Run())
 	root := output(t, ".", nil, "git", "rev-parse", "--show-toplevel")
 	head := output(t, root, nil, "git", "rev-parse", "HEAD")
-	downloads := filepath.Join(output(t, root, nil, "go", "env", "GOMODCACHE"), "cache", "download")
 	files := output(t, root, nil, "git", "ls-files", "*/go.mod", ":!*internal/*", ":!examples/*", ":!bench/*")
 	require.NotEmpty(t, files)
 
@@ -29,17 +28,24 @@ func TestNestedModulesInstallInAFreshModule(t *testing.T) {
 			continue
 		}
 		t.Run(nested, func(t *testing.T) {
-			env := []string{
-				"GOWORK=off", "GOSUMDB=off", "GOFLAGS=-modcacherw -trimpath", "GOMODCACHE=" + t.TempDir(),
-				"GOPROXY=file://" + downloads + "," + output(t, root, nil, "go", "env", "GOPROXY"),
-				"GONOPROXY=" + filepath.Dir(module), "GIT_ALLOW_PROTOCOL=file", "GIT_CONFIG_COUNT=1",
-				"GIT_CONFIG_KEY_0=url.file://" + root + ".insteadOf", "GIT_CONFIG_VALUE_0=https://" + module,
-			}
+			env := fetchingFrom(t, root)
 			dir, path := t.TempDir(), module+"/"+nested
 			output(t, dir, env, "go", "mod", "init", "example.com/fresh")
 			output(t, dir, env, "go", "get", path+"@"+head)
 			output(t, dir, env, "go", "build", path)
 		})
+	}
+}
+
+// fetchingFrom returns an environment in which the go command fetches the library from the Git
+// repository at root, into an empty module cache.
+func fetchingFrom(t *testing.T, root string) []string {
+	downloads := filepath.Join(output(t, root, nil, "go", "env", "GOMODCACHE"), "cache", "download")
+	return []string{
+		"GOWORK=off", "GOSUMDB=off", "GOFLAGS=-modcacherw -trimpath", "GOMODCACHE=" + t.TempDir(),
+		"GOPROXY=file://" + downloads + "," + output(t, root, nil, "go", "env", "GOPROXY"),
+		"GONOPROXY=" + filepath.Dir(module), "GIT_ALLOW_PROTOCOL=file", "GIT_CONFIG_COUNT=1",
+		"GIT_CONFIG_KEY_0=url.file://" + root + ".insteadOf", "GIT_CONFIG_VALUE_0=https://" + module,
 	}
 }
 

@@ -42,8 +42,12 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
+
 	w := &DB{DB: db}
-	_ = conn.Raw(func(c any) error { w.router, _ = c.(serving.RoutedConn); return nil })
+	_ = conn.Raw(func(c any) error {
+		w.router, _ = c.(serving.RoutedConn)
+		return nil
+	})
 	if w.router != nil {
 		w.DB = w.router.MasterDB()
 		w.dialect, err = dialect.Of(w.router.DriverName())
@@ -54,6 +58,7 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
+
 	if w.router == nil && w.dialect != dialect.SQLite {
 		// The result is best before the application's load begins, but must not use up ctx.
 		wait := time.Second

@@ -37,6 +37,7 @@ func Health(parts []any) http.Handler {
 		if !ok || nilcheck.IsNil(part) {
 			continue
 		}
+
 		role := fmt.Sprintf("%T", part)
 		if part, ok := part.(interface{ Role() string }); ok {
 			role = part.Role()
@@ -45,12 +46,14 @@ func Health(parts []any) http.Handler {
 			node = checker
 			continue
 		}
+
 		check := readiness.Check{Name: role, Effect: readiness.EffectOf(role), Run: checker.Check}
 		if seen[role]++; seen[role] > 1 {
 			check.Name = fmt.Sprint(role, " ", seen[role])
 		}
 		checks = append(checks, check)
 	}
+
 	return readiness.Handler{
 		Monitor: readiness.NewMonitor(node, checks, slog.Default()),
 		Describe: func(r *http.Request) func(string) string {

@@ -29,38 +29,54 @@ func newParts(values []any) ([]*part, error) {
 	var parts []*part
 	for i, value := range slices.Backward(values) {
 		v := reflect.ValueOf(value)
-		if value == nil || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil() {
+		canBeNil := v.Kind() == reflect.Pointer || v.Kind() == reflect.Func
+		holdsNil := canBeNil && v.IsNil()
+		if value == nil || holdsNil {
 			return nil, fmt.Errorf("nines: Parts[%d] is nil: leave out parts that are not used", i)
 		}
-		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value), kind: kindOf(value)}
+
+		name := fmt.Sprintf("Parts[%d] (%T)", i, value)
 		if value, ok := value.(interface{ Role() string }); ok {
-			p.name = value.Role()
+			name = value.Role()
 		}
 		if v.Kind() == reflect.Pointer && slices.Contains(values[i+1:], value) {
-			return nil, fmt.Errorf("nines: %s is in Parts twice: list it once", p.name)
+			return nil, fmt.Errorf("nines: %s is in Parts twice: list it once", name)
 		}
-		if value, ok := value.(interface{ Drain(context.Context) error }); ok {
-			p.drain = value.Drain
-		}
-		p.node, _ = value.(clusterNode)
-		switch value := value.(type) {
-		case *http.Server:
-			return nil, fmt.Errorf("nines: %s is an HTTP server: pass it as Config.Server or in Config.Servers", p.name)
-		case Service:
-			p.run, p.shutdown = value.Run, value.Shutdown
-		case interface{ Run(context.Context) error }:
-			p.run = value.Run
-		case func(context.Context) error:
-			p.run = value
-		default:
-			if p.close = closeFunc(value); p.close == nil {
-				return nil, fmt.Errorf("nines: %s is not a Service, a func(context.Context) error "+
-					"or an io.Closer: leave it out", p.name)
-			}
+
+		p, err := newPart(name, value)
+		if err != nil {
+			return nil, err
 		}
 		parts = append(parts, p)
 	}
 	return parts, nil
+}
+
+// newPart finds the methods with which value runs and stops.
+func newPart(name string, value any) (*part, error) {
+	p := &part{name: name, kind: kindOf(value)}
+	p.node, _ = value.(clusterNode)
+	if value, ok := value.(interface{ Drain(context.Context) error }); ok {
+		p.drain = value.Drain
+	}
+
+	switch value := value.(type) {
+	case *http.Server:
+		return nil, fmt.Errorf("nines: %s is an HTTP server: pass it as Config.Server or in Config.Servers", p.name)
+	case Service:
+		p.run = value.Run
+		p.shutdown = value.Shutdown
+	case interface{ Run(context.Context) error }:
+		p.run = value.Run
+	case func(context.Context) error:
+		p.run = value
+	default:
+		if p.close = closeFunc(value); p.close == nil {
+			return nil, fmt.Errorf("nines: %s is not a Service, a func(context.Context) error "+
+				"or an io.Closer: leave it out", p.name)
+		}
+	}
+	return p, nil
 }
 
 // kindOf returns the value of part.kind.
@@ -82,7 +98,10 @@ func closeFunc(value any) func(context.Context) error {
 	case io.Closer:
 		return func(context.Context) error { return value.Close() }
 	case interface{ Close() }:
-		return func(context.Context) error { value.Close(); return nil }
+		return func(context.Context) error {
+			value.Close()
+			return nil
+		}
 	}
 	return nil
 }
@@ -91,6 +110,7 @@ func (p *part) start(ctx context.Context, fail func(error)) {
 	if p.run == nil {
 		return
 	}
+
 	ctx, p.abort = context.WithCancel(ctx)
 	p.done = make(chan struct{})
 	go func() {
@@ -107,6 +127,7 @@ func (p *part) stop(ctx context.Context) (err error) {
 	if p.shutdown != nil {
 		err = p.shutdown(ctx)
 	}
+
 	p.abort()
 	<-p.done
 	return err
@@ -121,9 +142,11 @@ func abortAll(parts []*part) {
 			p.abort()
 		}
 	}
+
 	for _, p := range parts {
 		p.abort()
 	}
+
 	for _, p := range parts {
 		<-p.done
 	}

@@ -54,7 +54,9 @@ func (w *response) writer() http.ResponseWriter {
 func (w *response) watch(interval time.Duration, cutoff time.Time, interrupt, cancel func()) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	for silent, done := 0, false; !done; {
+
+	silent := 0 // intervals in a row without a write
+	for done := false; !done; {
 		select {
 		case <-ticker.C:
 		case <-w.ctx.Done(): // the handler has returned, or the client has gone
@@ -65,15 +67,23 @@ func (w *response) watch(interval time.Duration, cutoff time.Time, interrupt, ca
 			}
 			return
 		}
+
 		w.mu.Lock()
-		if silent++; w.active || w.writing > 0 {
-			silent, w.active = 0, false
+		silent++
+		if w.active || w.writing > 0 {
+			silent = 0
+			w.active = false
 		}
-		if done = w.released; !done {
+
+		done = w.released
+		if !done {
 			interrupt()
-			w.truncated = silent >= idleChecks &&
-				(w.kind == inflight.Awaited || w.kind == inflight.OpenEnded && time.Now().After(cutoff))
-			if done = w.truncated || w.kind == inflight.EventStream; done {
+			lastChance := w.kind == inflight.OpenEnded && time.Now().After(cutoff)
+			endsIfSilent := w.kind == inflight.Awaited || lastChance
+			w.truncated = silent >= idleChecks && endsIfSilent
+
+			done = w.truncated || w.kind == inflight.EventStream
+			if done {
 				cancel()
 				// The handler may be blocked by a client that does not read.
 				_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(2 * interval))
@@ -107,6 +117,7 @@ func (w *response) startLocked() {
 		return
 	}
 	w.started = true
+
 	header := w.Header()
 	if w.draining.Load() && w.method != http.MethodConnect {
 		header.Set("Connection", "close") // HTTP/2 sends GOAWAY instead
@@ -140,6 +151,7 @@ func (w *response) WriteHeader(status int) {
 		w.startLocked()
 	}
 	w.mu.Unlock()
+
 	w.ResponseWriter.WriteHeader(status)
 }
 

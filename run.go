@@ -107,6 +107,7 @@ func Run(ctx context.Context, cfg Config) error {
 	case cfg.DrainDelay < 0 || cfg.DrainDelay >= timeout:
 		return fmt.Errorf("nines: DrainDelay is %v: use a part of ShutdownTimeout (%v)", cfg.DrainDelay, timeout)
 	}
+
 	endpoints, err := newEndpoints(cfg)
 	if err != nil {
 		return err
@@ -115,6 +116,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
+
 	failed, fail := context.WithCancelCause(context.Background()) // keeps the first error
 	defer fail(nil)
 	if err := listen(endpoints); err != nil {
@@ -126,6 +128,7 @@ func Run(ctx context.Context, cfg Config) error {
 			p.start(context.WithoutCancel(ctx), fail)
 		}
 	}
+
 	select {
 	case <-ctx.Done():
 	case <-failed.Done():
@@ -135,15 +138,18 @@ func Run(ctx context.Context, cfg Config) error {
 		return lifecycle.ErrCrash
 	}
 
-	ctx, deadline := context.WithoutCancel(ctx), time.Now().Add(timeout)
+	ctx = context.WithoutCancel(ctx)
+	deadline := time.Now().Add(timeout)
 	delay := time.After(cfg.DrainDelay)
 	steps, drains := newPlan(parts, timeout-cfg.DrainDelay, cfg.OverlapSlowParts)
+
 	// Errors are ignored, because peers that miss the drain notice the leave.
 	runTasks(ctx, drains, 0, steps.allowance(deadline, 0), func(error) {})
 	select {
 	case <-delay:
 	case <-failed.Done():
 	}
+
 	steps.run(ctx, deadline, fail)
 	return context.Cause(failed)
 }

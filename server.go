@@ -37,6 +37,7 @@ func newEndpoints(cfg Config) (endpoints []endpoint, err error) {
 	} else if cfg.Listener != nil {
 		return nil, errors.New("nines: Config.Listener is set without a Server")
 	}
+
 	if len(cfg.Listeners) > len(cfg.Servers) {
 		return nil, fmt.Errorf("nines: Listeners[%d] has no server: list one in Servers for each listener", len(cfg.Servers))
 	}
@@ -48,7 +49,9 @@ func newEndpoints(cfg Config) (endpoints []endpoint, err error) {
 		if server == nil {
 			return nil, fmt.Errorf("nines: Servers[%d] is nil: leave out servers that are not used", i)
 		}
-		if slices.ContainsFunc(endpoints, func(other endpoint) bool { return other.server == server && other.listener == e.listener }) {
+
+		same := func(other endpoint) bool { return other.server == server && other.listener == e.listener }
+		if slices.ContainsFunc(endpoints, same) {
 			return nil, fmt.Errorf("nines: Servers[%d] is listed twice: list it once, or give it another listener", i)
 		}
 		endpoints = append(endpoints, e)
@@ -58,7 +61,10 @@ func newEndpoints(cfg Config) (endpoints []endpoint, err error) {
 
 func (e endpoint) hasCertificate() bool {
 	c := e.server.TLSConfig
-	return c != nil && (len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil)
+	if c == nil {
+		return false
+	}
+	return len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil
 }
 
 // listen opens the missing listeners. If one fails, it closes all, as a shutdown would.
@@ -75,6 +81,7 @@ func listen(endpoints []endpoint) (err error) {
 	if err == nil {
 		return nil
 	}
+
 	for _, e := range endpoints {
 		if e.listener != nil {
 			_ = e.listener.Close()
@@ -86,7 +93,8 @@ func listen(endpoints []endpoint) (err error) {
 // serverParts wraps the handler of each server so that a shutdown can end its connections and
 // streams, and returns a part for each endpoint.
 func serverParts(endpoints []endpoint, others []*part, endSilent bool) (parts []*part) {
-	handlers, configs := map[*http.Server]*drainHandler{}, map[*tls.Config]bool{}
+	handlers := map[*http.Server]*drainHandler{}
+	configs := map[*tls.Config]bool{}
 	for _, e := range endpoints {
 		if server := e.server; handlers[server] == nil {
 			handlers[server] = newDrainHandler(server.Handler, endSilent)
@@ -103,14 +111,17 @@ func serverParts(endpoints []endpoint, others []*part, endSilent bool) (parts []
 
 // part returns the part that serves e. The server also drains when a cluster node among parts does.
 func (e endpoint) part(h *drainHandler, parts []*part) *part {
-	server, serve := e.server, e.server.Serve
+	server := e.server
+	serve := e.server.Serve
 	if e.hasCertificate() {
 		serve = func(l net.Listener) error { return server.ServeTLS(l, "", "") }
 	}
+
 	return &part{
 		name: stepServer,
 		run: func(ctx context.Context) error {
 			context.AfterFunc(ctx, func() { _ = server.Close() })
+
 			var watchers sync.WaitGroup
 			defer watchers.Wait()
 			serving, stop := context.WithCancel(ctx)
@@ -120,6 +131,7 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 					watchers.Go(func() { h.drainWith(serving, p.node) })
 				}
 			}
+
 			if err := serve(e.listener); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
@@ -127,7 +139,10 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 		},
 		// SetKeepAlivesEnabled(false) would also close idle connections, which fails the requests
 		// that clients are just sending on them.
-		drain:    func(context.Context) error { h.draining.Store(true); return nil },
+		drain: func(context.Context) error {
+			h.draining.Store(true)
+			return nil
+		},
 		shutdown: func(ctx context.Context) error { return h.shutdown(ctx, server) },
 	}
 }
@@ -158,6 +173,7 @@ func newDrainHandler(next http.Handler, endSilent bool) *drainHandler {
 	if next == nil {
 		next = http.DefaultServeMux
 	}
+
 	h := &drainHandler{next: next, endSilent: endSilent}
 	h.stopping, h.cancel = context.WithCancel(context.Background())
 	return h
@@ -175,6 +191,7 @@ type clusterNode interface {
 func (h *drainHandler) drainWith(ctx context.Context, node clusterNode) {
 	changed := make(chan struct{}, 1)
 	defer node.Notify(changed)()
+
 	for node.Fate(node.ID()) != "draining" {
 		select {
 		case <-changed:
@@ -193,6 +210,7 @@ func (h *drainHandler) shutdown(ctx context.Context, server *http.Server) (err e
 		h.grace = max(min(streamGrace, time.Until(deadline)/(2*idleChecks)), time.Millisecond)
 		// A response is examined once in an interval, and Shutdown polls every 0.55 s at most.
 		h.cutoff = deadline.Add(-h.grace - 700*time.Millisecond)
+
 		h.cancel()
 		err = server.Shutdown(ctx)
 	})
@@ -204,6 +222,7 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	res := newResponse(ctx, w, r, &h.draining)
 	defer res.release()
+
 	interrupted, interrupt := context.WithCancelCause(context.Background())
 	defer context.AfterFunc(h.stopping, func() {
 		silentCutoff := h.cutoff

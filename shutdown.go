@@ -49,13 +49,16 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		{name: "cluster", reserve: 6 * percent},
 		{name: stepClose, reserve: 3 * percent},
 	}
+
 	find := func(name string) *step {
 		if i := slices.IndexFunc(all, func(s step) bool { return s.name == name }); i >= 0 {
 			return &all[i]
 		}
 		return nil
 	}
-	own, last := find(stepOwn), find(stepClose)
+	own := find(stepOwn)
+	last := find(stepClose)
+
 	var ownDrains []task
 	for _, p := range parts {
 		s := cmp.Or(find(p.name), own)
@@ -64,6 +67,7 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		} else if p.drain != nil {
 			drains = append(drains, task{p, p.drain})
 		}
+
 		if p.done != nil {
 			s.tasks = append(s.tasks, task{p, p.stop})
 		}
@@ -71,6 +75,7 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 			last.tasks = append(last.tasks, task{p, p.close})
 		}
 	}
+
 	slices.Reverse(ownDrains) // into the order of Config.Parts
 	drains = append(drains, task{&part{name: stepOwn}, func(ctx context.Context) error {
 		deadline, _ := ctx.Deadline()
@@ -78,8 +83,10 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		runTasks(ctx, ownDrains, limit/3*2, limit, func(error) {}) // a stuck one leaves the others time
 		return nil
 	}})
+
 	for _, s := range all {
-		if (s.name == stepOwn || s.name == stepClose) && !overlap {
+		ofProgram := s.name == stepOwn || s.name == stepClose
+		if ofProgram && !overlap {
 			for _, t := range s.tasks {
 				steps = append(steps, step{s.name, s.reserve / time.Duration(len(s.tasks)), []task{t}})
 			}
@@ -109,8 +116,10 @@ func (p plan) allowance(deadline time.Time, reserve time.Duration) time.Duration
 // run takes the steps and reports the tasks that fail or do not finish in time.
 func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 	for len(p) > 0 {
-		s, began := p[0], time.Now()
+		s := p[0]
+		began := time.Now()
 		p = p[1:]
+
 		limit := p.allowance(deadline, s.reserve)
 		ordered := limit / 4
 		if s.name == stepServer {
@@ -121,7 +130,8 @@ func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 		// The rest of a pool of workers is probably as slow as the one that has just stopped. If
 		// there is no time for such turns, they keep their order only until the last moment at which
 		// all can still finish. If that moment has passed, they gain nothing by overlapping.
-		pace, pool := time.Since(began), p.poolOf(s)
+		pace := time.Since(began)
+		pool := p.poolOf(s)
 		limit = (time.Until(deadline) - p[len(pool):].reserve()) / 20 * 19
 		if len(pool) > 1 && pace < limit && pace*time.Duration(len(pool)) > limit {
 			runTasks(ctx, pool, limit-pace-pace/8, limit, fail)
@@ -149,10 +159,13 @@ func runTasks(ctx context.Context, tasks []task, ordered, limit time.Duration, f
 	defer cancel()
 	inOrder, cancelOrder := context.WithTimeout(ctx, ordered)
 	defer cancelOrder()
+
 	var waiters sync.WaitGroup
 	for _, t := range tasks {
-		result, finished := make(chan error, 1), make(chan struct{})
+		result := make(chan error, 1)
+		finished := make(chan struct{})
 		go func() { result <- t.call(ctx) }() // abandoned if it outlasts ctx
+
 		waiters.Go(func() {
 			defer close(finished)
 			var err error
@@ -165,6 +178,7 @@ func runTasks(ctx context.Context, tasks []task, ordered, limit time.Duration, f
 				fail(fmt.Errorf("nines: stop %s: %w", t.name, err))
 			}
 		})
+
 		select {
 		case <-finished:
 		case <-inOrder.Done():

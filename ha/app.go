@@ -226,6 +226,7 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 		ClusterName: name, Discovery: discovery, BindAddr: o.ClusterAddr,
 		SQLLinks: links, Single: o.NoLinks, Logger: a.log,
 	}
+
 	if o.ClusterKey != "" {
 		key, err := cluster.ParseKey(o.ClusterKey)
 		if err != nil {
@@ -233,6 +234,7 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 		}
 		cfg.Keys = [][]byte{key}
 	}
+
 	if o.Cluster != nil {
 		o.Cluster(&cfg)
 	}
@@ -255,6 +257,7 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 		}
 		cfg.Keys = [][]byte{key}
 	}
+
 	a.tables = append(a.tables, func(ctx context.Context) error { return createNodeTables(ctx, cfg, discovery, a.db) })
 	if a.node, err = cluster.New(cfg); err == nil && o.NoLinks {
 		serving.Of(a.node).Unlink()
@@ -295,6 +298,7 @@ func (a *App) Add(parts ...any) error {
 func (a *App) setUp(call string, change func() error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	err := ErrStarted
 	if !a.started {
 		err = change()
@@ -307,7 +311,15 @@ func (a *App) setUp(call string, change func() error) error {
 
 // report keeps an error for Run, or logs it if Run can no longer return it.
 func (a *App) report(err error) error {
-	if err != nil && a.setUp("", func() error { a.errs = append(a.errs, err); return nil }) != nil {
+	if err == nil {
+		return nil
+	}
+
+	tooLate := a.setUp("", func() error {
+		a.errs = append(a.errs, err)
+		return nil
+	})
+	if tooLate != nil {
 		a.log.Error("ha: a call came too late and has no effect", "error", err)
 	}
 	return err

@@ -25,8 +25,10 @@ func (d drainer) drain(ctx context.Context, _ string) error {
 	node := d.app.node
 	isWorker := serving.Of(node).IsWorker
 	serves := func(id string) bool {
-		return id != node.ID() && node.Fate(id) == "alive" && (!isWorker(id) || isWorker(node.ID()))
+		canReplace := !isWorker(id) || isWorker(node.ID())
+		return id != node.ID() && node.Fate(id) == "alive" && canReplace
 	}
+
 	if d.app.noLinks() || slices.ContainsFunc(node.Alive(), serves) { // without links, peers are unknown
 		return node.Drain(ctx)
 	}

@@ -23,6 +23,7 @@ func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Sto
 	if store != nil {
 		cfg = &filestore.ProofConfig{Store: store, Cluster: a.node}
 	}
+
 	return part(a, "Files", cfg, func(c filestore.ProofConfig) (_ *filestore.Store, err error) {
 		c.Logger = a.log
 		if store == nil {
@@ -33,9 +34,11 @@ func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Sto
 			}
 			_ = a.node.SetTag(serving.FilesTag, "database") // the program may need all tags
 		}
+
 		proof, err := filestore.NewProof(c)
 		if err == nil {
-			a.parts, a.borrowed = append(a.parts, proof), store
+			a.parts = append(a.parts, proof)
+			a.borrowed = store
 		}
 		return c.Store, err
 	})
@@ -53,7 +56,10 @@ type fileMembers struct{ *cluster.Node }
 
 func (m fileMembers) Alive() []string {
 	return slices.DeleteFunc(m.Node.Alive(), func(id string) bool {
-		return id != m.ID() && (m.Tag(id, storeIDTag) == "" || m.concernsSecondStore(id))
+		if id == m.ID() {
+			return false
+		}
+		return m.Tag(id, storeIDTag) == "" || m.concernsSecondStore(id)
 	})
 }
 

@@ -62,13 +62,15 @@ func (a *App) Health() http.Handler {
 // so that it appears on those of its peers.
 func (a *App) createHandlers(parts []any) error {
 	cfg := *cmp.Or(a.console, &console.Config{Authorize: console.RequireToken("")})
-	cfg.Parts, cfg.Logger = append(parts, cfg.Parts...), cmp.Or(cfg.Logger, a.log)
+	cfg.Parts = append(parts, cfg.Parts...)
+	cfg.Logger = cmp.Or(cfg.Logger, a.log)
 	if cfg.AllowActions {
 		cfg.Parts = append(cfg.Parts, drainer{a})
 	}
 	if cfg.AuthorizeHealth == nil {
 		cfg.AuthorizeHealth = proxycheck.Local
 	}
+
 	page, err := console.New(cfg)
 	if err == nil {
 		a.page.set(page)

@@ -27,12 +27,14 @@ func (a *App) Migrate(ctx context.Context, fn func(context.Context) error) error
 	if fn == nil {
 		return errors.New("ha: Migrate: the function is nil")
 	}
+
 	if err := a.migrateInTurn(ctx, fn); err != nil {
 		return err
 	}
 	if err := a.createTables(ctx); err != nil {
 		return fmt.Errorf("ha: Migrate: %w", err)
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.migrated = true
@@ -44,6 +46,7 @@ func (a *App) migrateInTurn(ctx context.Context, fn func(context.Context) error)
 	if err != nil {
 		return fmt.Errorf("ha: Migrate: %w", err)
 	}
+
 	lock, err := mutex.TryLock(ctx)
 	if err != nil {
 		if errors.Is(err, election.ErrLocked) {
@@ -60,6 +63,7 @@ func (a *App) migrateInTurn(ctx context.Context, fn func(context.Context) error)
 	if !a.isSQLite() {
 		defer context.AfterFunc(lock.Context(), func() { cancel(context.Cause(lock.Context())) })()
 	}
+
 	err = fn(work)
 	if err != nil && work.Err() != nil && ctx.Err() == nil {
 		return fmt.Errorf("ha: Migrate: the lock was lost: %w: %w", context.Cause(work), err)

@@ -21,6 +21,7 @@ import (
 func part[C, P any](a *App, name string, cfg *C, create func(C) (P, error)) (P, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	var none P
 	switch p, exists := a.created[name].(P); {
 	case exists && cfg == nil:
@@ -31,11 +32,13 @@ func part[C, P any](a *App, name string, cfg *C, create func(C) (P, error)) (P, 
 		return none, fmt.Errorf("ha: %s: the part exists already: configure it once, before any other "+
 			"call that uses it", name)
 	}
+
 	p, err := create(*cmp.Or(cfg, new(C)))
 	if err != nil {
 		return none, fmt.Errorf("ha: %s: %w", name, withRemedy(err))
 	}
-	a.created[name], a.parts = p, append(a.parts, p)
+	a.created[name] = p
+	a.parts = append(a.parts, p)
 	return p, nil
 }
 
@@ -46,13 +49,17 @@ func (a *App) Hub(cfg *wsfanout.Config) (*wsfanout.Hub, error) {
 		if c.Broker == nil {
 			c.Broker = a.broker
 		}
-		if a.noLinks() && (c.Broker == nil || c.Bridge || c.Transport == a.node) {
+		needsLinks := c.Broker == nil || c.Bridge || c.Transport == a.node
+		if a.noLinks() && needsLinks {
 			return nil, errors.New("with Options.NoLinks, only a broker reaches the other nodes: " +
 				"set Options.Broker, and neither Config.Bridge nor Config.Transport")
 		}
-		if c.Transport == nil && !a.noLinks() && (a.broker == nil || c.Bridge) {
+
+		usesMesh := a.broker == nil || c.Bridge
+		if c.Transport == nil && !a.noLinks() && usesMesh {
 			c.Transport = a.node
 		}
+
 		c.Cursors = cmp.Or[wsfanout.CursorStore](c.Cursors, a.values)
 		c.Logger = cmp.Or(c.Logger, a.log)
 		return wsfanout.New(c)
@@ -69,8 +76,11 @@ func (a *App) Outbox(ctx context.Context, cfg *outbox.Config) (*outbox.Outbox, e
 			return nil, err
 		}
 	}
+
 	return part(a, "Outbox", cfg, func(c outbox.Config) (*outbox.Outbox, error) {
-		c.DB, c.Hub, c.Logger = cmp.Or[outbox.DB](c.DB, a.db), cmp.Or(c.Hub, hub), cmp.Or(c.Logger, a.log)
+		c.DB = cmp.Or[outbox.DB](c.DB, a.db)
+		c.Hub = cmp.Or(c.Hub, hub)
+		c.Logger = cmp.Or(c.Logger, a.log)
 		return outbox.Open(ctx, c)
 	})
 }
@@ -79,10 +89,12 @@ func (a *App) Outbox(ctx context.Context, cfg *outbox.Config) (*outbox.Outbox, e
 // To enqueue in a transaction before Serve, call its Migrate method first.
 func (a *App) Jobs(cfg *jobs.Config) (*jobs.Runner, error) {
 	return part(a, "Jobs", cfg, func(c jobs.Config) (*jobs.Runner, error) {
-		c.DB, c.Logger = cmp.Or[jobs.DB](c.DB, a.db), cmp.Or(c.Logger, a.log)
+		c.DB = cmp.Or[jobs.DB](c.DB, a.db)
+		c.Logger = cmp.Or(c.Logger, a.log)
 		if c.Cluster == nil && !a.noLinks() {
 			c.Cluster = a.node
 		}
+
 		runner, err := jobs.New(c)
 		if err == nil {
 			a.tables = append(a.tables, runner.Migrate)
@@ -115,7 +127,8 @@ func (a *App) schedule(call string, add func(*jobs.Runner) error) error {
 // Limiter returns the limiter, whose rate limits hold for all nodes together.
 func (a *App) Limiter(ctx context.Context, cfg *ratelimit.Config) (*ratelimit.Limiter, error) {
 	return part(a, "Limiter", cfg, func(c ratelimit.Config) (*ratelimit.Limiter, error) {
-		c.DB, c.Logger = cmp.Or[ratelimit.DB](c.DB, a.db), cmp.Or(c.Logger, a.log)
+		c.DB = cmp.Or[ratelimit.DB](c.DB, a.db)
+		c.Logger = cmp.Or(c.Logger, a.log)
 		return ratelimit.Open(ctx, c)
 	})
 }
@@ -133,16 +146,20 @@ func (a *App) Elector(cfg *election.Config) (*election.Elector, error) {
 		if err := serving.NeedLinks(a.node); err != nil {
 			return nil, err
 		}
+
 		members := candidates{a.node, serving.ProxyTag + cmp.Or(c.Name, "default")}
 		if c.Members == nil || c.Members == a.node {
 			c.Members = members
 		}
 		c.DB = cmp.Or[election.DB](c.DB, a.db)
-		c.DrainTimeout, c.Logger = cmp.Or(c.DrainTimeout, 15*time.Second), cmp.Or(c.Logger, a.log)
+		c.DrainTimeout = cmp.Or(c.DrainTimeout, 15*time.Second)
+		c.Logger = cmp.Or(c.Logger, a.log)
+
 		elector, err := election.New(c)
 		if err != nil {
 			return nil, err
 		}
+
 		if c.Members == members {
 			members.SetProxied(false)
 		}
@@ -163,7 +180,8 @@ func (a *App) Mutex(name string, opts *election.MutexOptions) (*election.Mutex, 
 // cache, with its Name and at least Flush. It always sets DeferAtStartup, so that startup code can
 // invalidate entries without waiting for Serve.
 func (a *App) Invalidator(cfg cache.InvalidatorConfig) (*cache.Invalidator, error) {
-	cfg.Node, cfg.DeferAtStartup = cmp.Or(cfg.Node, a.node), true
+	cfg.Node = cmp.Or(cfg.Node, a.node)
+	cfg.DeferAtStartup = true
 	if cfg.DB == nil {
 		cfg.DB = a.db
 	}

@@ -33,6 +33,7 @@ func Schema(driver string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("ha: Schema: %w", err)
 	}
+
 	var script strings.Builder
 	for _, part := range []struct {
 		name  string // as in the ledger and in errors
@@ -60,13 +61,16 @@ func Schema(driver string) (string, error) {
 // createTables creates the tables that the parts would otherwise create only once they run.
 func (a *App) createTables(ctx context.Context) error {
 	a.mu.Lock()
-	all, done := a.tables, a.tablesDone
+	all := a.tables
+	done := a.tablesDone
 	a.mu.Unlock()
+
 	for _, create := range all[done:] {
 		if err := create(ctx); err != nil {
 			return withRemedy(err)
 		}
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.tablesDone = len(all)
@@ -79,6 +83,7 @@ func createNodeTables(ctx context.Context, cfg cluster.Config, own cluster.Disco
 	if cfg.Single {
 		return nil
 	}
+
 	if cfg.Discovery == own {
 		err = createAndTry(ctx, master, "cluster", cluster.Migrations(), "ClusterDiscovery")
 	} else if _, ok := cfg.Discovery.(serving.Table); ok {
@@ -87,6 +92,7 @@ func createNodeTables(ctx context.Context, cfg cluster.Config, own cluster.Disco
 	if err != nil || cfg.SQLLinks == nil {
 		return err
 	}
+
 	db, _ := cfg.SQLLinks.DB.(cluster.DB)
 	if pool, ok := cfg.SQLLinks.DB.(*sql.DB); ok {
 		db, err = nines.WrapDB(ctx, pool)
@@ -94,6 +100,7 @@ func createNodeTables(ctx context.Context, cfg cluster.Config, own cluster.Disco
 	if err != nil || db == nil {
 		return err
 	}
+
 	err = createAndTry(ctx, db, "cluster_links", cluster.SQLLinksMigrations(), "nines_links")
 	if migrate.Unusable(err) && !cfg.SQLLinks.Only {
 		return nil // TCP works without its fallback, and the node warns
@@ -105,6 +112,7 @@ func createAndTry(ctx context.Context, db cluster.DB, name string, files fs.FS, 
 	if err := migrate.Apply(ctx, db, name, files); err != nil {
 		return err
 	}
+
 	_, err := connbudget.BackgroundOf(db).ExecContext(ctx, "INSERT INTO "+table+" SELECT * FROM "+table+" WHERE 1=0")
 	if migrate.Unusable(err) {
 		return err

@@ -51,12 +51,15 @@ func (a *App) Serve(ctx context.Context, server *http.Server) error {
 func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	var probes bool
 	err := a.setUp("Run", func() error {
-		a.started, a.parts, probes = true, append(a.parts, cfg.Parts...), !a.ownHealth
+		a.started = true
+		a.parts = append(a.parts, cfg.Parts...)
+		probes = !a.ownHealth
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	// From here on, the App's parts and settings do not change.
 	if err := a.prepare(ctx); err != nil {
 		if errors.Is(err, ctx.Err()) {
@@ -64,9 +67,11 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 		}
 		return errors.Join(err, a.release())
 	}
+
 	cfg.Parts = slices.DeleteFunc(slices.Clone(a.parts), func(p any) bool {
 		return a.borrowed != nil && p == any(a.borrowed)
 	})
+
 	servers := slices.DeleteFunc(append([]*http.Server{cfg.Server}, cfg.Servers...),
 		func(s *http.Server) bool { return s == nil })
 	if len(servers) == 0 {
@@ -77,6 +82,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 			server.Handler = a.withProbes(server.Handler)
 		}
 	}
+
 	if cfg.DrainDelay == 0 && len(servers) > 0 {
 		delay := min(cmp.Or(cfg.ShutdownTimeout/5, drainDelay), drainDelay)
 		cfg.Parts = append(cfg.Parts, handover{a.node, delay})
@@ -101,10 +107,12 @@ func (a *App) prepare(ctx context.Context) error {
 	if err := errors.Join(a.errs...); err != nil {
 		return err
 	}
+
 	err := a.createHandlers(a.Parts())
 	if runner, ok := a.created["Jobs"].(*jobs.Runner); ok && err == nil {
 		err = withRemedy(runner.Migrate(ctx)) // EnqueueTx cannot wait for the tables
 	}
+
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
@@ -112,6 +120,7 @@ func (a *App) prepare(ctx context.Context) error {
 			err = nil // the other parts wait through an outage
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
@@ -125,9 +134,15 @@ func (a *App) prepare(ctx context.Context) error {
 // Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
 func (a *App) Close() error {
 	var migrated bool
-	if a.setUp("Close", func() error { a.started, migrated = true, a.migrated; return nil }) != nil {
+	err := a.setUp("Close", func() error {
+		a.started = true
+		migrated = a.migrated
 		return nil
+	})
+	if err != nil {
+		return nil // The App has run, or is closed already.
 	}
+
 	var errs []error
 	if migrated {
 		if err := a.createTables(context.Background()); err != nil {
@@ -135,6 +150,7 @@ func (a *App) Close() error {
 		}
 	}
 	errs = append(errs, a.release())
+
 	for _, part := range a.created {
 		if inv, ok := part.(*cache.Invalidator); ok && inv.Stats().Sent > 0 {
 			errs = append(errs, fmt.Errorf("ha: Close: the invalidations of cache %q have reached no other "+
@@ -149,6 +165,7 @@ func (a *App) release() error {
 	// After Run, a job that ignores its context may still be there.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+
 	var errs []error
 	if runner, ok := a.created["Jobs"].(*jobs.Runner); ok {
 		errs = append(errs, runner.Shutdown(ctx))

@@ -22,6 +22,7 @@ const attemptTimeout = 10 * time.Second
 func awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	var last error
 	var logged time.Time
 	for try := 0; ; try++ {
@@ -30,6 +31,7 @@ func awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration, log *
 		if err == nil || dialect.Postgres.Permanent(err) || dialect.MySQL.Permanent(err) || dialect.SQLite.Permanent(err) {
 			return err
 		}
+
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
@@ -37,6 +39,7 @@ func awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration, log *
 			log.Warn("ha: waiting for the database", "error", last)
 			logged = time.Now()
 		}
+
 		if err := backoff.Sleep(ctx, backoff.Delay(try, 50*time.Millisecond, time.Second)); err != nil {
 			return fmt.Errorf("wait for the database: %w: %w", err, last)
 		}
@@ -53,6 +56,7 @@ func checkMaster(ctx context.Context, pool *sql.DB) error {
 		return err
 	}
 	defer conn.Close()
+
 	d, err := dialect.Detect(ctx, conn)
 	if err != nil {
 		return err
@@ -60,6 +64,7 @@ func checkMaster(ctx context.Context, pool *sql.DB) error {
 	if settings, err := dbsettings.Read(ctx, conn, d); err != nil || !settings.ReadOnly() {
 		return err
 	}
+
 	if d == dialect.Postgres { // a pgxpool keeps a session that database/sql closes
 		_, _ = conn.ExecContext(ctx, `SELECT pg_terminate_backend(pg_backend_pid())`)
 	}

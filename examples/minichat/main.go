@@ -104,6 +104,7 @@ func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeM
 		_, err := c.db.Master().ExecContext(ctx, schema)
 		return err
 	}))
+
 	c.hub = must(app.Hub(&wsfanout.Config{Node: node, Authenticate: identify, Authorize: mayJoin, OnMessage: c.typing}))
 	c.outbox = must(app.Outbox(ctx, nil))
 	c.files = must(app.Files(ctx, nil))
@@ -126,6 +127,7 @@ func identify(r *http.Request) (wsfanout.Identity, error) {
 	if err != nil {
 		return wsfanout.Identity{}, err
 	}
+
 	name, err := url.PathUnescape(cookie.Value)
 	if err != nil || name == "" || !isText(name, 40) {
 		return wsfanout.Identity{}, wsfanout.ErrForbidden
@@ -146,6 +148,7 @@ func (c *chat) typing(ctx context.Context, conn *wsfanout.Conn, room string, _ [
 	if err := mayJoin(ctx, user, room); err != nil {
 		return err
 	}
+
 	notice := must(json.Marshal(map[string]string{"Typing": user.User}))
 	_, err := c.hub.Publish(ctx, room, notice, &wsfanout.PublishOptions{Ephemeral: true, ExceptUsers: []string{user.User}})
 	return err
@@ -153,37 +156,51 @@ func (c *chat) typing(ctx context.Context, conn *wsfanout.Conn, room string, _ [
 
 // history responds with the last 100 messages of a room.
 func (c *chat) history(w http.ResponseWriter, r *http.Request) {
+	room := r.PathValue("room")
+	if !slug.MatchString(room) {
+		http.NotFound(w, r)
+		return
+	}
+
 	const query = `SELECT * FROM messages WHERE room = $1 ORDER BY at DESC LIMIT 100`
 	messages := []message{}
-	if !slug.MatchString(r.PathValue("room")) {
-		http.NotFound(w, r)
-	} else if err := c.db.Master().SelectContext(r.Context(), &messages, query, r.PathValue("room")); err != nil {
+	if err := c.db.Master().SelectContext(r.Context(), &messages, query, room); err != nil {
 		unavailable(w, err)
-	} else {
-		json.NewEncoder(w).Encode(messages)
+		return
 	}
+	json.NewEncoder(w).Encode(messages)
 }
 
 // post stores a message with ?body= as its text. With ?file=, the request's body is a file of that
 // name. The client chooses the ID, so it can repeat the request on another node after a crash.
 func (c *chat) post(w http.ResponseWriter, r *http.Request) {
 	user, err := identify(r)
-	ctx, query := r.Context(), r.URL.Query()
-	m := message{r.PathValue("id"), r.PathValue("room"), time.Now().UnixMilli(), user.User, query.Get("body"), query.Get("file")}
-	switch {
-	case err != nil:
+	if err != nil {
 		http.Error(w, "Choose a name of up to 40 characters.", http.StatusForbidden)
 		return
-	case !slug.MatchString(m.ID) || !slug.MatchString(m.Room) || m.Body+m.File == "" || !isText(m.Body, 500) || !isText(m.File, 255):
+	}
+
+	ctx := r.Context()
+	query := r.URL.Query()
+	m := message{
+		ID: r.PathValue("id"), Room: r.PathValue("room"), At: time.Now().UnixMilli(),
+		Name: user.User, Body: query.Get("body"), File: query.Get("file"),
+	}
+	validPath := slug.MatchString(m.ID) && slug.MatchString(m.Room)
+	validContent := m.Body+m.File != "" && isText(m.Body, 500) && isText(m.File, 255)
+	if !validPath || !validContent {
 		http.Error(w, "Send a file or up to 500 characters to a room such as lobby-2.", http.StatusBadRequest)
 		return
-	case m.File != "":
+	}
+
+	if m.File != "" {
 		opts := &filestore.PutOptions{Filename: m.File, IfAbsent: true}
 		_, err = c.files.Put(ctx, m.ID, http.MaxBytesReader(w, r.Body, 10<<20), opts)
 	}
 	if err == nil || errors.Is(err, fs.ErrExist) {
 		err = c.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error { return c.insert(ctx, tx, m) })
 	}
+
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		http.Error(w, "A file may have up to 10 MiB.", http.StatusRequestEntityTooLarge)
 	} else if err != nil {
@@ -200,6 +217,7 @@ func (c *chat) insert(ctx context.Context, tx *sqlx.Tx, m message) error {
 	} else if err != nil {
 		return err
 	}
+
 	return c.outbox.Publish(ctx, tx, m.Room, must(json.Marshal(m)), nil)
 }
 
@@ -208,6 +226,7 @@ func (c *chat) cleanUp(ctx context.Context, before time.Time) error {
 	if _, err := c.db.Master().ExecContext(ctx, `DELETE FROM messages WHERE at < $1`, before.UnixMilli()); err != nil {
 		return err
 	}
+
 	for file, err := range c.files.List(ctx, "", "") {
 		if err == nil && file.Modified.Before(before) {
 			err = c.files.Delete(ctx, file.Key)

@@ -19,6 +19,7 @@ func wait(ctx context.Context, done <-chan struct{}, patient bool) bool {
 		return true
 	case <-ctx.Done():
 	}
+
 	if !patient && ctx.Err() == context.DeadlineExceeded {
 		return closed(done)
 	}
@@ -67,10 +68,12 @@ func await[T any](ctx context.Context, fn func(context.Context) (T, error), undo
 		defer close(done)
 		value, err = fn(ctx)
 	}()
+
 	// Housekeeping runs on a Conn, which returns at the deadline with an error that names the cause.
 	if wait(ctx, done, undo == nil && IsHousekeeping(ctx)) {
 		return value, err
 	}
+
 	if undo != nil {
 		go func() {
 			<-done

@@ -82,22 +82,27 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	first := !c.used
-	c.used, k.sent, k.done = true, time.Now(), make(chan struct{})
+	c.used = true
+	k.sent = time.Now()
+	k.done = make(chan struct{})
 	go func() {
 		defer close(k.done)
 		k.err = fn(k.ctx)
 		noteWrite(ctx, c.pool.DB)
 	}()
+
 	waiting, stop := c.budget.untilSilence(ctx)
 	defer stop()
 	if !wait(waiting, k.done, false) {
 		c.giveUp(ctx, k)
 		return k.failure
 	}
+
 	if first && k.err != nil {
-		c.unsent = errors.Is(k.err, driver.ErrBadConn) || dialect.NotSent(k.err) ||
-			dialect.NotStarted(k.err) && !dialect.PoolerLostServer(k.err)
+		neverStarted := dialect.NotStarted(k.err) && !dialect.PoolerLostServer(k.err)
+		c.unsent = errors.Is(k.err, driver.ErrBadConn) || dialect.NotSent(k.err) || neverStarted
 	}
 	return k.err
 }
@@ -105,12 +110,15 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 // giveUp parks the connection of a late call, unless closing it costs nothing. Closing costs a
 // reserved connection its place in a full pool, and leaves a session waiting on MySQL.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
-	c.late, k.failure = k, c.budget.lateError(ctx)
+	c.late = k
+	k.failure = c.budget.lateError(ctx)
+
 	timedOut := ctx.Err() != context.Canceled
+	sessionWouldStay := timedOut && c.pool.Dialect == dialect.MySQL
 	switch {
 	case c.NoPark || c.pool.Dialect == dialect.SQLite:
 		c.abort(k)
-	case c.reserved() || timedOut && c.pool.Dialect == dialect.MySQL:
+	case c.reserved() || sessionWouldStay:
 		k.parked = c.budget.park(c, k, c.pool.task(ctx))
 	default:
 		c.abort(k)
@@ -124,7 +132,8 @@ func (c *Conn) giveUp(ctx context.Context, k *call) {
 func (c *Conn) reserved() bool {
 	mu.Lock()
 	defer mu.Unlock()
-	return c.Home != nil || c.inLane && c.budget.shares > 0
+	servesLane := c.inLane && c.budget.shares > 0
+	return c.Home != nil || servesLane
 }
 
 // abort makes the driver end a late call.
@@ -159,6 +168,7 @@ func (c *Conn) cleanup(ctx context.Context, k *call, fn func(context.Context) er
 		c.late.cleanups = append(c.late.cleanups, fn)
 		return
 	}
+
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), cleanupDeadline(ctx))
 	defer cancel()
 	err := c.run(ctx, k, fn)
@@ -222,7 +232,9 @@ func (c *Conn) Discard() {
 func (c *Conn) settle() {
 	k := c.late
 	<-k.done
-	ctx, sqlite := k.ctx, c.pool.Dialect == dialect.SQLite
+
+	ctx := k.ctx
+	sqlite := c.pool.Dialect == dialect.SQLite
 	if sqlite { // Its connections outlive a cancellation, and closing one can lose a database in memory.
 		ctx = context.WithoutCancel(ctx)
 	}
@@ -231,11 +243,14 @@ func (c *Conn) settle() {
 			c.dirty = true
 		}
 	}
+
 	intact := sqlite
 	if k.parked != nil {
 		intact = c.budget.unpark(k.parked)
 	}
-	c.late, c.dirty = nil, c.dirty || !intact || !c.survives(k.err)
+	c.late = nil
+	c.dirty = c.dirty || !intact || !c.survives(k.err)
+
 	if c.Home != nil && !c.dirty {
 		c.Home(c)
 	} else {

@@ -59,6 +59,7 @@ func budgetOf(db any) *budget {
 	key := Key(db)
 	mu.Lock()
 	defer mu.Unlock()
+
 	b := budgets[key]
 	if b == nil {
 		b = &budget{key: key}
@@ -78,7 +79,8 @@ func (b *budget) unref() {
 }
 
 func (b *budget) unrefLocked() {
-	if b.refs--; b.refs == 0 && budgets[b.key] == b {
+	b.refs--
+	if b.refs == 0 && budgets[b.key] == b {
 		delete(budgets, b.key)
 	}
 }
@@ -94,6 +96,7 @@ func Key(db any) any {
 			}
 		}
 	}
+
 	if v.Comparable() {
 		return db
 	}
@@ -103,8 +106,10 @@ func Key(db any) any {
 // Size returns the most connections that db opens, or 0 if that is unlimited or unknown. For a
 // pool that hides its limit, it returns the number that Measure has found.
 func Size(db any) int {
-	stated, measured := statedSize(db), measuredSize(Key(db))
-	if measured > 0 && (stated == 0 || measured < stated) {
+	stated := statedSize(db)
+	measured := measuredSize(Key(db))
+	tighter := stated == 0 || measured < stated
+	if measured > 0 && tighter {
 		return measured
 	}
 	return stated
@@ -141,6 +146,7 @@ func Reserve(db any) (release func(), err error) {
 			break
 		}
 	}
+
 	stated := statedSize(db)
 	mu.Lock()
 	defer mu.Unlock()
@@ -148,10 +154,12 @@ func Reserve(db any) (release func(), err error) {
 		b.unrefLocked()
 		return nil, err
 	}
+
 	return sync.OnceFunc(func() {
 		mu.Lock()
 		defer mu.Unlock()
-		if b.reserved--; b.reserved == b.slots {
+		b.reserved--
+		if b.reserved == b.slots {
 			b.abortHomelessLocked()
 		}
 		b.unrefLocked()
@@ -162,7 +170,9 @@ func Reserve(db any) (release func(), err error) {
 // a hidden one. The program has not chosen that with the library in mind, and one transaction or
 // listener must not stop all its queries.
 func (b *budget) reserveLocked(stated int) error {
-	switch n, h := b.reserved+1, hiddenLimitLocked(b.key); {
+	n := b.reserved + 1
+	h := hiddenLimitLocked(b.key)
+	switch {
 	case stated > 0 && n >= stated:
 		return fmt.Errorf("the connection pool is too small: MaxOpenConns is %d, and reserving "+
 			"%d for leases and heartbeats would leave no connection for queries", stated, n)
@@ -173,6 +183,7 @@ func (b *budget) reserveLocked(stated int) error {
 		return fmt.Errorf("the connection pool is too small: it gave only %d connections at once, "+
 			"which leaves too few for both heartbeats and queries; for a pgxpool, raise pool_max_conns", h.size)
 	}
+
 	b.reserved++
 	return nil
 }

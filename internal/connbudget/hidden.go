@@ -42,6 +42,7 @@ func hiddenLimitLocked(db any) *hiddenLimit {
 	if pool == nil {
 		return new(hiddenLimit)
 	}
+
 	key := weak.Make(pool)
 	if hidden[key] == nil {
 		hidden[key] = new(hiddenLimit)
@@ -65,13 +66,16 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 	if !ok || pool == nil {
 		return false
 	}
-	stats, stated := pool.Stats(), statedSize(db)
+
+	stats := pool.Stats()
+	stated := statedSize(db)
 	if stated != stats.MaxOpenConnections { // a handle of dbrouter reports the pool behind it
 		return false
 	}
 	if stated > 0 {
 		want = min(want, stated)
 	}
+
 	mu.Lock()
 	h := hiddenLimitLocked(pool)
 	before := h.size
@@ -79,6 +83,7 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 		mu.Unlock()
 		return false
 	}
+
 	switch {
 	case h.running != nil:
 	case h.size == 0 && stats.Idle > 0:
@@ -88,6 +93,7 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 	}
 	running := h.running
 	mu.Unlock()
+
 	if running != nil {
 		select {
 		case <-running:
@@ -115,15 +121,18 @@ func (h *hiddenLimit) run(pool *sql.DB, want int) {
 	if err == nil && !keeps {
 		size, err = count(pool, want)
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	if err == nil || size > 0 {
-		h.size, h.settled = max(h.size, size), size < want
+		h.size = max(h.size, size)
+		h.settled = size < want
 	}
 	if h.settled {
 		h.backoff = max(firstRetry, retryFactor*h.backoff)
 		h.retryAt = time.Now().Add(h.backoff)
 	}
+
 	close(h.running)
 	h.running = nil
 }
@@ -136,6 +145,7 @@ func keepsIdle(pool *sql.DB) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	before := pool.Stats()
 	conn.Close()
 	after := pool.Stats()
@@ -150,6 +160,7 @@ func keepsIdle(pool *sql.DB) (bool, error) {
 func count(pool *sql.DB, want int) (most int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), countTimeout)
 	defer cancel()
+
 	var held []*sql.Conn
 	keep := func(n int) {
 		for ; len(held) > max(n, 0); held = held[1:] {
@@ -157,13 +168,18 @@ func count(pool *sql.DB, want int) (most int, err error) {
 		}
 	}
 	defer keep(0)
-	for wait, rounds := firstWait, 0; most < want && rounds < fullRounds; {
-		var got taken
-		began, next := time.Now(), make(chan taken, 1)
+
+	wait := firstWait
+	rounds := 0
+	for most < want && rounds < fullRounds {
+		began := time.Now()
+		next := make(chan taken, 1)
 		go func() {
 			conn, err := Connect(ctx, pool)
 			next <- taken{conn, err}
 		}()
+
+		var got taken
 		select {
 		case got = <-next:
 		case <-time.After(min(wait, maxWait)):
@@ -174,13 +190,17 @@ func count(pool *sql.DB, want int) (most int, err error) {
 				keep(0)
 				got = <-next
 			}
-			wait, rounds = wait+time.Since(began), rounds+1
+			wait += time.Since(began)
+			rounds++
 		}
 		if got.err != nil {
 			return most, got.err
 		}
-		if held = append(held, got.conn); len(held) > most {
-			most, rounds = len(held), 0
+
+		held = append(held, got.conn)
+		if len(held) > most {
+			most = len(held)
+			rounds = 0
 			wait = max(firstWait, 2*time.Since(began))
 		}
 	}

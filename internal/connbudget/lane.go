@@ -46,10 +46,15 @@ func (b *budget) keep(c *Conn, size int) bool {
 	if c.Reused && time.Since(c.takenAt) > maxQueued {
 		b.neededAt = time.Now()
 	}
+
 	extra := b.kept - b.slots
-	lingers := time.Since(b.neededAt) < linger && (size == 0 || 2*(b.reserved+extra) <= size)
+	leavesHalf := size == 0 || 2*(b.reserved+extra) <= size
+	lingers := time.Since(b.neededAt) < linger && leavesHalf
+
 	// The pool's last connection serves one statement, so that the application gets its turn.
-	awaited := b.waiting > len(b.idle) && (!c.Reused || size == 0 || b.reserved+extra < size)
+	mayServe := !c.Reused || size == 0 || b.reserved+extra < size
+	awaited := b.waiting > len(b.idle) && mayServe
+
 	needed := extra <= 0 || lingers || awaited
 	if needed && !c.retired && b.slots > 0 && len(b.idle) < maxKept {
 		b.idle <- c

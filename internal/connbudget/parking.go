@@ -64,6 +64,7 @@ func (b *budget) park(c *Conn, k *call, t task) *parked {
 	}
 	b.parked = append(b.parked, p)
 	mu.Unlock()
+
 	b.scheduleProbe(c.pool)
 	return p
 }
@@ -73,7 +74,8 @@ func (b *budget) unpark(p *parked) (intact bool) {
 	mu.Lock()
 	defer mu.Unlock()
 	if dialect.Is(p.call.err, dialect.LockTimeout) {
-		b.cause, b.causeAt = causeLock, time.Now()
+		b.cause = causeLock
+		b.causeAt = time.Now()
 	}
 	if p.conn.inLane {
 		b.kept++
@@ -110,6 +112,7 @@ func (b *budget) removeLocked(p *parked) bool {
 	if i < 0 {
 		return false
 	}
+
 	b.parked = slices.Delete(b.parked, i, i+1)
 	close(b.left)
 	b.left = make(chan struct{})
@@ -119,18 +122,24 @@ func (b *budget) removeLocked(p *parked) bool {
 // awaitRoom waits until the task of ctx may take a connection. A task with a parked one may try one
 // replacement. If that is late too, the server is blocked, and more sessions cannot help.
 func (p Pool) awaitRoom(ctx context.Context) error {
-	b, t := p.ref(), p.task(ctx)
+	b := p.ref()
+	t := p.task(ctx)
 	defer b.unref()
+
 	for {
 		mu.Lock()
-		own, all, left := 0, len(b.parked), b.left
+		own := 0
+		all := len(b.parked)
+		left := b.left
 		for _, p := range b.parked {
 			if p.task == t {
 				own++
 			}
 		}
 		mu.Unlock()
-		if own == 0 || own == 1 && all < maxParked {
+
+		mayReplace := own == 1 && all < maxParked
+		if own == 0 || mayReplace {
 			return nil
 		}
 		select {
@@ -146,6 +155,7 @@ func (b *budget) untilSilence(ctx context.Context) (_ context.Context, stop func
 	mu.Lock()
 	silence := b.silence
 	mu.Unlock()
+
 	ctx, cancel := context.WithCancel(ctx)
 	unlink := context.AfterFunc(silence, func() { time.AfterFunc(silenceGrace, cancel) })
 	return ctx, func() {
@@ -159,6 +169,7 @@ func (b *budget) lateError(ctx context.Context) error {
 	if ctx.Err() == context.Canceled {
 		return context.Canceled
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	if time.Since(b.causeAt) > causeValidity {

@@ -51,6 +51,7 @@ func (p Pool) ExecContext(ctx context.Context, query string, args ...any) (res s
 	if !p.Governs(ctx) {
 		return p.DB.(Querier).ExecContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
 	}
+
 	if !HasTask(ctx) {
 		ctx = WithTask(ctx, "write") // Most locks let the part's reads pass.
 	}
@@ -118,16 +119,21 @@ func (p Pool) try(ctx context.Context, take func(context.Context) (*Conn, error)
 	if err := p.awaitRoom(ctx); err != nil {
 		return nil, err
 	}
-	for n, retries := 0, closedRetries; ; n++ {
+
+	retries := closedRetries
+	for n := 0; ; n++ {
 		c, err := take(ctx)
 		if err != nil {
 			return nil, p.explain(err)
 		}
-		c.used, c.unsent = false, false
+
+		c.used = false
+		c.unsent = false
 		err = fn(c)
 		if err == nil || !c.unsent || n == retries {
 			return c, err
 		}
+
 		if n == 0 {
 			retries += stats(p.DB).Idle
 		}
@@ -139,9 +145,11 @@ var lastNumber atomic.Uint64
 
 // borrow takes a connection from the pool. That can be late too, because pgx pings an idle one.
 func (p Pool) borrow(ctx context.Context) (*Conn, error) {
-	b, generation := p.ref(), Generation(p.DB)
+	b := p.ref()
+	generation := Generation(p.DB)
 	waiting, stop := b.untilSilence(ctx)
 	defer stop()
+
 	conn, err := Connect(waiting, p.DB)
 	if err != nil {
 		if waiting.Err() != nil && ctx.Err() == nil {
@@ -150,6 +158,7 @@ func (p Pool) borrow(ctx context.Context) (*Conn, error) {
 		b.unref()
 		return nil, err
 	}
+
 	c := &Conn{Conn: conn, Number: lastNumber.Add(1), pool: p, budget: b, generation: generation}
 	if p.Dialect == dialect.Postgres {
 		c.socket = socketOf(conn)

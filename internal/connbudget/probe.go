@@ -62,15 +62,21 @@ func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 		var query string
 		var locked, mariaDB bool
 		err := rows.Scan(&query, &locked, &mariaDB)
+
 		query = strings.ToLower(query)
 		a.queries = append(a.queries, query)
 		a.hidden = a.hidden || query == "" // as without track_activities
 		if locked && mariaDB {
 			a.closable = append(a.closable, query)
 		}
-		a.locked = a.locked || locked && (strings.Contains(query, "nines_") || strings.Contains(query, "clusterdiscovery"))
+
+		onOwnTable := strings.Contains(query, "nines_") || strings.Contains(query, "clusterdiscovery")
+		if locked && onOwnTable {
+			a.locked = true
+		}
 		return err
 	}
+
 	d := c.pool.Dialect
 	refused := func(err error) bool { return d.Responded(err) && !dialect.Is(err, dialect.Disconnect) }
 	err := Query(ctx, c, activitySQL[d], nil, scan)
@@ -79,8 +85,11 @@ func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 		// empty if the performance schema is off.
 		err = Query(ctx, c, strings.Replace(activitySQL[d], "information_schema", "performance_schema", 1), nil, scan)
 	}
-	if ok = err == nil || refused(err); ok {
-		a.hidden, err = a.hidden || err != nil, nil
+
+	ok = err == nil || refused(err)
+	if ok {
+		a.hidden = a.hidden || err != nil
+		err = nil
 	}
 	c.End(err)
 	return a, ok
@@ -93,14 +102,18 @@ func (b *budget) scheduleProbe(pool Pool) {
 	if b.probing {
 		return
 	}
+
 	pool.Part = "probe"
-	b.probing, b.refs = true, b.refs+1
+	b.probing = true
+	b.refs++
 	needed := len(b.parked) == 0 // The late statement was canceled, and its retry needs a cause.
+
 	time.AfterFunc(probeInterval, func() {
 		defer b.unref()
 		if needed || len(b.parkedNow()) > 0 {
 			b.probe(pool)
 		}
+
 		mu.Lock()
 		b.probing = false
 		mu.Unlock()
@@ -121,11 +134,13 @@ func (b *budget) parkedNow() []*parked {
 func (b *budget) probe(pool Pool) {
 	ctx := Housekeeping(context.Background())
 	suspects := slices.DeleteFunc(b.parkedNow(), func(p *parked) bool { return time.Since(p.call.sent) < listedAfter })
+
 	seen, poolWorks := askPool(ctx, pool)
 	responded := poolWorks
 	if !responded {
 		seen, responded = b.askLane(ctx, pool)
 	}
+
 	silent := false
 	if responded {
 		// PostgreSQL ends a statement on request, so parking only pays while the pool is full.
@@ -133,7 +148,9 @@ func (b *budget) probe(pool Pool) {
 	} else {
 		b.expire()
 	}
-	if silent || !poolWorks && !isFull(pool.DB) {
+
+	idleMayBeDead := !poolWorks && !isFull(pool.DB)
+	if silent || idleMayBeDead {
 		flushIdle(ctx, pool)
 	}
 	if silent {
@@ -167,7 +184,8 @@ func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
 	case c := <-b.idle:
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		c.pool, c.takenAt = pool, time.Now()
+		c.pool = pool
+		c.takenAt = time.Now()
 		return readActivity(ctx, c)
 	case <-time.After(probeInterval):
 		return activity{}, false
@@ -180,19 +198,28 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 	if len(suspects) > 0 {
 		time.Sleep(probeInterval)
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	if seen.locked {
-		b.cause, b.causeAt = causeLock, time.Now()
+		b.cause = causeLock
+		b.causeAt = time.Now()
 	}
+
 	for _, p := range suspects {
-		p.running, p.since = listed(seen.queries, p.call.query), time.Now()
-		closable := all || p.reservation == "" && listed(seen.closable, p.call.query)
+		p.running = listed(seen.queries, p.call.query)
+		p.since = time.Now()
+
+		endsWithClient := p.reservation == "" && listed(seen.closable, p.call.query)
+		closable := all || endsWithClient
 		if p.running && !closable {
 			continue
 		}
+
 		if b.abortLocked(p) && !p.running && !seen.hidden {
-			silent, b.cause, b.causeAt = true, causeSilence, time.Now()
+			silent = true
+			b.cause = causeSilence
+			b.causeAt = time.Now()
 		}
 	}
 	return silent
@@ -204,11 +231,14 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 func (b *budget) expire() {
 	mu.Lock()
 	defer mu.Unlock()
+
 	spared := map[string]bool{"": true}
 	for _, p := range slices.Backward(slices.Clone(b.parked)) {
 		limit := shortPark
-		if p.running || !spared[p.reservation] || p.conn.inLane && b.kept > 0 {
-			limit, spared[p.reservation] = longPark, true
+		laneCanProbe := p.conn.inLane && b.kept > 0
+		if p.running || !spared[p.reservation] || laneCanProbe {
+			limit = longPark
+			spared[p.reservation] = true
 		}
 		if time.Since(p.since) > limit {
 			b.abortLocked(p)
@@ -223,6 +253,7 @@ func flushIdle(ctx context.Context, pool Pool) {
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for range max(stats(pool.DB).Idle+1, measuredSize(Key(pool.DB))) {
 		wg.Go(func() {
 			c, err := pool.borrow(ctx)
@@ -230,6 +261,7 @@ func flushIdle(ctx context.Context, pool Pool) {
 				return
 			}
 			defer c.Release()
+
 			c.NoPark = true
 			if _, err := c.ExecContext(ctx, `SELECT 1`); err == nil {
 				time.AfterFunc(probeTimeout, cancel)

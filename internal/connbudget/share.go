@@ -44,6 +44,7 @@ func Join(db DB, d dialect.Dialect, minSize int) *Share {
 	s := &Share{db: db, budget: budgetOf(db), minSize: minSize}
 	s.pool = Pool{DB: db, Dialect: d, Part: s, budget: s.budget}
 	s.ctx, s.cancel = context.WithCancel(Housekeeping(context.Background()))
+
 	mu.Lock()
 	defer mu.Unlock()
 	s.budget.shares++
@@ -59,9 +60,12 @@ func (s *Share) Close() {
 		return
 	}
 	s.cancel()
+
 	b := s.budget
-	if b.shares--; b.slots > b.maxSlots() {
-		b.slots, b.reserved = b.slots-1, b.reserved-1
+	b.shares--
+	if b.slots > b.maxSlots() {
+		b.slots--
+		b.reserved--
 	}
 	for _, p := range slices.Clone(b.parked) {
 		if b.shares == 0 && p.conn.inLane {
@@ -69,6 +73,7 @@ func (s *Share) Close() {
 		}
 	}
 	b.unrefLocked()
+
 	for b.kept > b.slots {
 		select {
 		case c := <-b.idle:
@@ -93,8 +98,10 @@ func (s *Share) Shortage() error {
 func (s *Share) Reserve(ctx context.Context) error {
 	b := s.budget
 	mu.Lock()
-	first, due := b.slots == 0, !time.Now().Before(s.nextProbe)
+	first := b.slots == 0
+	due := !time.Now().Before(s.nextProbe)
 	mu.Unlock()
+
 	spare := Sized(s.db)
 	if first && spare {
 		Measure(ctx, s.db)
@@ -104,15 +111,20 @@ func (s *Share) Reserve(ctx context.Context) error {
 			return err
 		}
 	}
-	size, stated := Size(s.db), statedSize(s.db)
+
+	size := Size(s.db)
+	stated := statedSize(s.db)
 	mu.Lock()
 	defer mu.Unlock()
 	if err := errors.Join(ctx.Err(), s.ctx.Err()); err != nil {
 		return err
 	}
-	switch s.shortage = nil; {
+
+	s.shortage = nil
+	tooSmall := size > 0 && size < s.minSize
+	switch {
 	case b.slots > 0:
-	case !spare || size > 0 && size < s.minSize:
+	case !spare || tooSmall:
 		s.shortage = errNoSpare
 		if due {
 			s.nextProbe = time.Now().Add(probeRetry)
@@ -122,8 +134,12 @@ func (s *Share) Reserve(ctx context.Context) error {
 			b.slots++
 		}
 	}
-	if b.slots > 0 && b.slots < b.maxSlots() && size >= minSpareSize && 2*b.reserved < size {
-		b.slots, b.reserved = b.slots+1, b.reserved+1
+
+	wantsSpare := b.slots > 0 && b.slots < b.maxSlots()
+	hasRoom := size >= minSpareSize && 2*b.reserved < size
+	if wantsSpare && hasRoom {
+		b.slots++
+		b.reserved++
 	}
 	return s.shortage
 }
@@ -135,6 +151,7 @@ func hasTwo(ctx context.Context, db DB) (bool, error) {
 		return false, err
 	}
 	defer first.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	second, err := Connect(ctx, db)
@@ -168,6 +185,7 @@ func (s *Share) Take(ctx context.Context) (*Conn, error) {
 	if s.Reserve(ctx) != nil {
 		return s.pool.borrow(ctx)
 	}
+
 	b := s.budget
 	mu.Lock()
 	b.waiting++
@@ -175,17 +193,20 @@ func (s *Share) Take(ctx context.Context) (*Conn, error) {
 	defer func() {
 		mu.Lock()
 		defer mu.Unlock()
-		if b.waiting--; len(b.idle) == 0 {
+		b.waiting--
+		if len(b.idle) == 0 {
 			b.neededAt = time.Now()
 		}
 	}()
+
 	for late := false; ; {
 		select {
 		case err := <-s.grow(ctx, late):
 			return nil, err
 		case c := <-s.usable():
 			if !c.Replaced() {
-				c.pool, c.takenAt = s.pool, time.Now()
+				c.pool = s.pool
+				c.takenAt = time.Now()
 				return c, nil
 			}
 			c.Discard()
@@ -220,25 +241,35 @@ func (s *Share) blockedLocked() bool {
 func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 	mu.Lock()
 	defer mu.Unlock()
+
 	b := s.budget
-	needed := b.kept+b.opening < b.slots || late && (len(b.idle) == 0 || s.blockedLocked())
-	if s.opened != nil || !needed || b.kept > 0 && time.Since(b.failedAt) < openRetry {
+	noneUsable := len(b.idle) == 0 || s.blockedLocked()
+	callerStuck := late && noneUsable
+	needed := b.kept+b.opening < b.slots || callerStuck
+	backingOff := b.kept > 0 && time.Since(b.failedAt) < openRetry
+	if s.opened != nil || !needed || backingOff {
 		return s.opened
 	}
+
 	timeout := openTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
 	}
 	opened := make(chan error, 1)
-	s.opened, b.opening = opened, b.opening+1
+	s.opened = opened
+	b.opening++
+
 	go func() {
 		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
 		c, err := s.pool.borrow(ctx)
+
 		mu.Lock()
-		s.opened, b.opening = nil, b.opening-1
+		s.opened = nil
+		b.opening--
 		if err == nil {
-			c.inLane, b.kept = true, b.kept+1
+			c.inLane = true
+			b.kept++
 			defer c.offer()
 		} else {
 			b.failedAt = time.Now()

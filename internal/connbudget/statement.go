@@ -30,6 +30,7 @@ func Query(ctx context.Context, q Querier, query string, args []any, scan func(*
 			return q.single(ctx, func(c *Conn, on Querier) error { return c.query(ctx, on, query, args, scan) })
 		}
 	}
+
 	rows, err := q.QueryContext(ctx, query, args...)
 	if err != nil {
 		return err
@@ -45,14 +46,17 @@ func Query(ctx context.Context, q Querier, query string, args []any, scan func(*
 
 func (c *Conn) query(ctx context.Context, on Querier, query string, args []any, scan func(*sql.Rows) error) error {
 	query = LimitLockWait(ctx, c.pool.Dialect, query)
+
 	var scanning sync.Mutex
-	wanted, scanned := true, false
+	wanted := true
+	scanned := false
 	defer func() {
 		scanning.Lock()
 		defer scanning.Unlock()
 		wanted = false
 		c.unsent = c.unsent && !scanned // lib/pq reports a bad connection even after some rows.
 	}()
+
 	return c.run(ctx, newCall(ctx, query), func(ctx context.Context) error {
 		return Query(ctx, on, query, args, func(rows *sql.Rows) error {
 			scanning.Lock()
@@ -137,6 +141,7 @@ func LimitLockWait(ctx context.Context, d dialect.Dialect, query string) string 
 	if d != dialect.MySQL || !ok || time.Until(deadline) > maxLockWait {
 		return query
 	}
+
 	for _, verb := range []string{"SELECT", "(SELECT", "INSERT", "UPDATE", "DELETE"} {
 		if rest, ok := strings.CutPrefix(query, verb); ok {
 			seconds := max(int(time.Until(deadline)/time.Second), 0) + 1

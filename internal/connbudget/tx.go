@@ -26,6 +26,7 @@ func (c *Conn) Begin(ctx context.Context, opts *sql.TxOptions) (*Tx, error) {
 	if err == nil {
 		return tx, nil
 	}
+
 	if c.Late() {
 		_ = tx.Rollback()
 	}
@@ -56,6 +57,7 @@ func (tx *Tx) rollback(ctx context.Context) error {
 	if tx.Tx == nil { // A late Begin has failed.
 		return nil
 	}
+
 	if ctx.Err() == nil {
 		defer context.AfterFunc(ctx, tx.begin.cancel)()
 	}

@@ -132,7 +132,11 @@ func (c *Conn) extend(ctx context.Context, topic string, o HistoryOptions, p *cl
 			older.Messages, older.More = older.Messages[:i], false
 		}
 		// Without archived messages, a page from the oldest message keeps its gap.
-		p.Gap = p.Gap && (p.hasHole() || !older.Found && len(older.Messages) == 0)
+		nothingOlder := !older.Found && len(older.Messages) == 0
+		if p.Gap {
+			p.Gap = p.hasHole() || nothingOlder
+		}
+
 		if older.More {
 			last := older.Messages[len(older.Messages)-1].At
 			*p = clientPage{HistoryPage: HistoryPage{More: true, Next: Position{Epoch: last.Epoch, Offset: last.Offset}}}

@@ -53,16 +53,19 @@ func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *Publ
 	if err != nil {
 		return Position{}, err
 	}
+
 	c, _ := h.publisher.calls.Get().(*syncCall)
 	if c == nil {
 		c = &syncCall{waiter: waiter{done: make(chan struct{}, 1)}}
 	}
 	defer h.publisher.calls.Put(c)
+
 	c.calls[0] = publishCall{waiter: &c.waiter}
 	c.waiter.remaining.Store(1)
 	if err := h.publisher.submit(ctx, m, &c.calls[0]); err != nil {
 		return Position{}, err
 	}
+
 	if !c.waiter.wait(ctx) {
 		h.publisher.abandon(c.calls[:], context.Cause(ctx))
 		<-c.waiter.done

@@ -35,7 +35,10 @@ var defaultTimeouts = timeouts{
 func init() {
 	stretch.Register(func(h *Hub) {
 		const t = stretch.Timeout
-		h.cfg.timeouts = timeouts{t, t, t, t, t, t, t, t, t, t, t, t}
-		h.cfg.timeouts.drain = defaultTimeouts.drain
+		h.cfg.timeouts = timeouts{
+			pause: t, hello: t, backfill: t, auth: t, start: t, query: t,
+			command: t, exists: t, flush: t, broker: t, callback: t,
+			drain: defaultTimeouts.drain,
+		}
 	})
 }

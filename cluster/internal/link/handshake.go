@@ -65,8 +65,10 @@ func (p *peer) mayDialLocked(kind route) bool {
 		return false
 	case kind == raced && p.up:
 		return p.conn != nil && p.conn.silent > 0
+	case kind == upgrade:
+		return p.up
 	}
-	return p.up == (kind == upgrade)
+	return !p.up
 }
 
 // dial makes one attempt to connect. It returns when the connection is established and running, or

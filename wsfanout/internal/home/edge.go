@@ -389,6 +389,7 @@ func (e *edge) deliver(r Record) {
 	if len(e.joined) == 0 {
 		return
 	}
+
 	s.stats.Delivered++
 	if k := len(s.out.Events); k > 0 {
 		// Records that come in one frame are delivered together.
@@ -397,6 +398,7 @@ func (e *edge) deliver(r Record) {
 			return
 		}
 	}
+
 	d := &delivery{record: r}
 	d.records[0] = &d.record
 	d.Deliver = Deliver{Topic: e.topic, Records: d.records[:], Clients: e.joined}

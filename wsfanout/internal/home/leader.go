@@ -70,8 +70,10 @@ type returnRequest struct {
 func (l *leaderState) inOrder(from string, m *wire.Pub) bool {
 	i := slices.IndexFunc(l.handled, func(h handledPublish) bool { return h.origin == from })
 	if i < 0 {
-		i, l.handled = len(l.handled), append(l.handled, handledPublish{origin: from})
+		i = len(l.handled)
+		l.handled = append(l.handled, handledPublish{origin: from})
 	}
+
 	handled := &l.handled[i].seq
 	switch {
 	case m.Seq == 0: // from a V1 frame, so the origin's order is unknown
@@ -86,7 +88,8 @@ func (l *leaderState) inOrder(from string, m *wire.Pub) bool {
 
 // onPub appends a published message, or responds to a known ID with its original position (R12).
 func (p *partition) onPub(from string, m *wire.Pub) {
-	n, c := p.node, p.copy
+	n := p.node
+	c := p.copy
 	if p.role != leading {
 		p.onWant()
 		if !p.active.Term.IsZero() && p.active.Term.Node != n.cfg.ID {
@@ -94,20 +97,28 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 		}
 		return
 	}
+
 	if m.Ephemeral {
 		r := p.shard.pool.Records.New()
 		*r = Record{Kind: wire.Ephemeral, ID: m.ID, Data: m.Data}
 		p.sendLive(m.Topic, Term{}, r, "")
 		return
 	}
+
 	s := c.session(from)
-	if !p.leader.inOrder(from, m) || m.Generated && s.finished(m) {
+	if !p.leader.inOrder(from, m) {
 		return
 	}
+	if m.Generated && s.finished(m) {
+		return
+	}
+
 	at, known := c.ids.find(windowID{m.Topic, m.ID})
-	if !known && (m.Generated || m.Seq == 0) {
+	maybeInSession := m.Generated || m.Seq == 0
+	if !known && maybeInSession {
 		at, known = s.find(m)
 	}
+
 	switch {
 	case known && p.addWaitingOrigin(m.Topic, at, from):
 	case known && p.copies() >= n.cfg.MinCopies:
@@ -119,10 +130,13 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 		p.shard.stats.Appended++
 		rep := p.newRep(m.Topic, Record{ID: m.ID, Data: m.Data, Keep: m.Keep})
 		if m.Generated && len(m.ID) <= maxSessionID {
-			rep.Origin, rep.Seq, rep.Oldest = from, m.Seq, m.Oldest
+			rep.Origin = from
+			rep.Seq = m.Seq
+			rep.Oldest = m.Oldest
 		}
 		if m.Direct && p.mayDelegate(m.Topic) {
-			rep.AckTo, c.delegated = from, p.term
+			rep.AckTo = from
+			c.delegated = p.term
 		}
 		p.replicate(rep, from)
 	}
@@ -178,14 +192,17 @@ func (p *partition) newGap(topic, id, reason string) *wire.Rep {
 
 // appendRecord gives a record the next position of the current epoch and appends it uncommitted.
 func (p *partition) appendRecord(m *wire.Rep) (l *topicLog, stored []byte) {
-	c, now := p.copy, p.shard.now
+	c := p.copy
+	now := p.shard.now
 	l = c.topic(m.Topic, now)
 	if l.neverWritten() {
 		l.setEpochs(c.internEpochs(epochs{start: c.epoch(), floor: l.epochs.floor, last: c.epoch()}), &c.used)
 	}
+
 	m.Prev = l.lastPos()
 	m.Record.Position = Position{Epoch: c.epoch(), Offset: m.Prev.Offset + 1}
 	stored = l.append(m.Record, now, &c.used)
+
 	l.uncommitted++
 	c.length++
 	c.rememberID(l, m, now)
@@ -210,7 +227,9 @@ func (p *partition) onRep(from string, m *wire.Rep) {
 		p.send(from, &wire.Nack{Header: p.header(), Refused: m.Term, Promised: p.highestPromised()})
 		return
 	}
-	c, now := p.copy, p.shard.now
+
+	c := p.copy
+	now := p.shard.now
 	// The record counts as committed: once acknowledged here, it may be acknowledged to the origin.
 	l := c.topicAfter(m.Topic, m.Prev, now)
 	l.append(m.Record, now, &c.used)
@@ -218,6 +237,7 @@ func (p *partition) onRep(from string, m *wire.Rep) {
 	c.length++
 	c.rememberID(l, m, now)
 	p.noteAppend(l, m.Record, &c.used)
+
 	ack := p.shard.pool.RepAcks.New()
 	*ack = wire.RepAck{Header: p.header(), Term: m.Term, Topic: l.name, Offset: m.Record.Offset}
 	ack.Delivered = p.deliverReplicated(m)
@@ -235,11 +255,14 @@ func (p *partition) onRepAck(from string, m *wire.RepAck) {
 // commit sends the records that m covers to the edges and acknowledges them to their origins,
 // unless the replica has done so.
 func (p *partition) commit(m *wire.RepAck) {
-	q, topic, to := &p.leader.unacked, m.Topic, m.Offset
+	q := &p.leader.unacked
+	topic := m.Topic
+	to := m.Offset
 	served := ""
 	if m.Delivered {
 		served = p.replica
 	}
+
 	for i := 0; i < q.len(); {
 		u := q.all()[i]
 		l := u.log
@@ -250,11 +273,13 @@ func (p *partition) commit(m *wire.RepAck) {
 		if u.offset > to {
 			break
 		}
+
 		q.remove(i)
 		l.uncommitted--
 		r := p.shard.pool.Records.New()
 		*r = l.read(u.stored, l.at(u.offset))
 		p.sendLive(l.name, l.at(u.offset-1).Epoch, r, served)
+
 		if !u.direct || !m.Acked {
 			p.acknowledge(u.origin, l.name, r.ID, r.Position, p.copies())
 		}
@@ -276,6 +301,7 @@ func (p *partition) sendLive(topic string, prev Term, r *Record, served string) 
 	if i == nil {
 		return
 	}
+
 	i.nodes = slices.DeleteFunc(i.nodes, func(x registration) bool {
 		if x.node == served {
 			return false
@@ -284,6 +310,7 @@ func (p *partition) sendLive(topic string, prev Term, r *Record, served string) 
 			p.leader.withheld[x.node] = true
 			return true
 		}
+
 		m := p.shard.pool.Lives.New()
 		*m = wire.Live{Header: p.header(), Term: p.term, Topic: topic, Prev: prev, Record: r}
 		p.send(x.node, m)

@@ -40,14 +40,17 @@ func (n *Node) publish(pub Publish) (Handle, error) {
 	if pub.Topic == "" || len(pub.Topic) > 255 {
 		return 0, errTopic
 	}
-	if len(pub.ID) > wire.MaxID || !utf8.ValidString(pub.ID) || pub.ID != "" && pub.ID[0] == 0 {
+	startsWithNUL := pub.ID != "" && pub.ID[0] == 0
+	if len(pub.ID) > wire.MaxID || !utf8.ValidString(pub.ID) || startsWithNUL {
 		return 0, errID
 	}
+
 	p := n.partitionOf(pub.Topic)
 	s := p.shard
 	p.lastSeq++
 	// The handle encodes the partition, so that cancel can find it.
 	h := Handle(p.lastSeq*uint64(len(n.partitions)) + uint64(p.id))
+
 	if pub.Ephemeral {
 		if n.isMember(p.active.Term.Node) && !n.slowPeers[p.active.Term.Node] {
 			m := s.pool.Pubs.New()
@@ -57,10 +60,13 @@ func (n *Node) publish(pub Publish) (Handle, error) {
 		s.out.Acks = append(s.out.Acks, Ack{Handle: h, Topic: pub.Topic, ID: pub.ID})
 		return h, nil
 	}
+
 	if pub.ID == "" {
-		pub.ID, pub.Generated = n.cfg.ID+"/"+strconv.FormatUint(uint64(h), 10), true
+		pub.ID = n.cfg.ID + "/" + strconv.FormatUint(uint64(h), 10)
+		pub.Generated = true
 	}
 	pub.Generated = pub.Generated && len(pub.ID) <= maxSessionID
+
 	w := waiter{h, s.now + n.cfg.Uncertain}
 	key := windowID{pub.Topic, pub.ID}
 	if !pub.Generated {
@@ -69,16 +75,21 @@ func (n *Node) publish(pub Publish) (Handle, error) {
 			return h, nil
 		}
 	}
+
 	var pending *pendingPublish
 	if k := len(s.free) - 1; k >= 0 {
-		pending, s.free = s.free[k], s.free[:k]
+		pending = s.free[k]
+		s.free = s.free[:k]
 	} else {
 		pending = new(pendingPublish)
 	}
-	pending.Publish, pending.seq, pending.waiters = pub, p.lastSeq, append(pending.waiters, w)
+	pending.Publish = pub
+	pending.seq = p.lastSeq
+	pending.waiters = append(pending.waiters, w)
 	if !pub.Generated {
 		s.byID[key] = pending
 	}
+
 	p.publishes.push(pending)
 	p.sendPublish(p.publishes.len() - 1)
 	p.sendWant()
@@ -91,11 +102,15 @@ func (p *partition) sendPublish(i int) {
 	pubs := p.publishes.all()
 	pending := pubs[i]
 	pending.maybeAppended = pending.maybeAppended || pending.inFlight
-	pending.inFlight, pending.directUntil = false, 0
+	pending.inFlight = false
+	pending.directUntil = 0
 	if !p.node.isMember(p.active.Term.Node) {
 		return
 	}
-	pending.inFlight, pending.refused = true, false
+
+	pending.inFlight = true
+	pending.refused = false
+
 	m := p.shard.pool.Pubs.New()
 	*m = wire.Pub{
 		Header: p.header(), Topic: pending.Topic, ID: pending.ID, Data: pending.Data, Keep: pending.Keep,

@@ -318,7 +318,12 @@ func (t *topic) tick() {
 		t.closeAt = 0 // Open has failed, so there is nothing to close
 	}
 	if t.closeAt != 0 && t.closeAt <= s.now && t.feed == feedOpen && !t.reading {
-		t.closeAt, t.feed, t.loaded, t.lastNumber, t.highestNumber, t.buffered = 0, feedClosed, false, 0, 0, nil
+		t.closeAt = 0
+		t.feed = feedClosed
+		t.loaded = false
+		t.lastNumber = 0
+		t.highestNumber = 0
+		t.buffered = nil
 		t.reset()
 		s.request(Request{Kind: Close, Topic: t.name}, nil)
 	}

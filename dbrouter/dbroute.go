@@ -79,25 +79,32 @@ func (c *handleConn) pinned() bool { return c.bound || c.tx != nil }
 func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
 	t := c.h.r.top.Load()
 	// Rows and the statements of pinned connections normally rely on the server's timeout.
-	if op.kind != opBegin &&
-		(!c.pinned() && (op.kind != opQuery || t.cfg.Pooler) || sqlconn.TimeoutOf(ctx) > 0) {
-		ctx, op.cancel = t.timeout(ctx)
+	if op.kind != opBegin {
+		directQuery := op.kind == opQuery && !t.cfg.Pooler
+		timedByServer := c.pinned() || directQuery
+		if !timedByServer || sqlconn.TimeoutOf(ctx) > 0 {
+			ctx, op.cancel = t.timeout(ctx)
+		}
 	}
+
 	c.join(ctx)
 	if c.pinned() {
 		return c.runPinned(ctx, t, op)
 	}
+
 	if c.suitsReplica(t, op) {
 		err = c.runRead(ctx, op)
 	} else {
 		err = c.runOnMaster(ctx, op)
 	}
+
 	if op.kind == opPrepare {
 		if !c.used {
 			c.release()
 		}
 		return final(err)
 	}
+
 	c.used = true
 	if c.held != nil && c.source.role == roleMaster {
 		c.bound = !c.h.ofReader() || op.class == sqlscan.Write
@@ -124,8 +131,9 @@ func (e finalError) Is(target error) bool {
 }
 
 func (c *handleConn) suitsReplica(t *topology, op *operation) bool {
+	prefersMaster := c.used || op.kind == opPing
 	switch {
-	case c.h.reader == nil, !c.h.ofReader() && (c.used || op.kind == opPing):
+	case c.h.reader == nil, !c.h.ofReader() && prefersMaster:
 		return false
 	case t.dialect == dialect.SQLite: // its read pool never lags, and its master is one connection
 		return op.class != sqlscan.Write
@@ -136,31 +144,39 @@ func (c *handleConn) suitsReplica(t *topology, op *operation) bool {
 }
 
 func (c *handleConn) runRead(ctx context.Context, op *operation) error {
-	rd, query := c.h.reader, op.Query
+	rd := c.h.reader
+	query := op.Query
 	if !rd.search && ctx.Value(searchKey{}) != nil {
 		rd = &rd.r.search
 	}
 	if op.kind == opBegin || op.kind == opPing {
 		query = "SELECT"
 	}
+
 	rt := routeOf(ctx)
 	read := readCall{rd: rd, automatic: !c.h.ofReader()}
-	read.ownWrites = read.automatic && (rt == nil || rt.session == nil && rt.stale == 0)
+	hasSession := rt != nil && rt.session != nil
+	acceptsStale := rt != nil && rt.stale != 0
+	read.ownWrites = read.automatic && !hasSession && !acceptsStale
+
 	read.start(ctx, query)
 	defer read.release()
 	if c.held != nil && rt == nil && !read.ownWrites && read.t.serves(c.source, rd.search) {
 		read.s = c.source // a sql.Conn stays on its replica
 	}
+
 	for read.refusal == nil {
 		if read.s.role == roleMaster {
 			return c.runOnMaster(ctx, op)
 		}
+
 		op.need = read.need
 		err := c.attempt(ctx, read.t, read.s, op)
 		read.hung = err != nil && op.call.Aborted() != nil
 		if err != nil && op.executes() && read.t.classify(err) == FaultReadOnly {
 			op.class = sqlscan.Write
 		}
+
 		if read.retry(ctx, query, &err) {
 			continue
 		}
@@ -176,16 +192,19 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 	if c.h.reader != nil && c.h.reader.noMaster {
 		return c.h.r.top.Load().noReplica()
 	}
+
 	op.need = requirement{}
 	w := c.h.r.master.begin(ctx, resultNone, op.Query)
 	w.onlyReads = op.onlyReads() || op.kind == opPrepare
 	switch {
 	case op.kind == opPing:
-		w.result, w.waitDeadline = resultConn, time.Now() // a ping does not wait for a master
+		w.result = resultConn
+		w.waitDeadline = time.Now() // a ping does not wait for a master
 		ctx = context.WithValue(ctx, pingKey{}, true)
 	case !op.executes():
 		w.result = resultConn
 	}
+
 	for {
 		_, err := w.pool(ctx)
 		if err == nil {
@@ -195,6 +214,7 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 				w.call = op.call
 			}
 		}
+
 		if !w.retry(ctx, &err) {
 			if !w.onlyReads && c.owner != w.tr && !w.hadNoEffect(ctx, err) {
 				c.noteWrite()
@@ -210,6 +230,7 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 		c.release()
 	}
 	ctx = op.track(ctx, s)
+
 	// Like database/sql, try two pooled connections and then a new one.
 	for try := range 3 {
 		if try == 2 {
@@ -221,12 +242,14 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 			}
 			c.source = s
 		}
+
 		if err = c.perform(ctx, op); !errors.Is(err, driver.ErrBadConn) || sqlconn.FromProgram(err) {
 			break
 		}
 		c.held.Discard()
 		c.release()
 	}
+
 	if err == nil && op.kind == opQuery && s.dialect != dialect.SQLite {
 		err = op.prefetch(t, s)
 	}
@@ -235,7 +258,8 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 		if c.held != nil && fault == FaultConnection && s.dialect != dialect.SQLite {
 			c.held.Discard()
 		}
-		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry {
+		sourceAtFault := fault != FaultNone && fault != FaultRetry
+		if op.call.End() != nil || sourceAtFault {
 			c.release()
 		}
 	}
@@ -262,10 +286,14 @@ func (op *operation) prefetch(t *topology, s *source) error {
 	if err == nil {
 		return nil
 	}
+
 	fault := t.classify(err)
-	if op.call.Aborted() == nil && (fault == FaultNone || fault == FaultRetry && s.role == roleMaster) {
+	conflictOnMaster := fault == FaultRetry && s.role == roleMaster
+	forCaller := fault == FaultNone || conflictOnMaster
+	if op.call.Aborted() == nil && forCaller {
 		return nil
 	}
+
 	_ = op.rows.Close()
 	if errors.Is(err, driver.ErrBadConn) {
 		return io.ErrUnexpectedEOF // ErrBadConn would claim that nothing was sent
@@ -278,6 +306,7 @@ func (c *handleConn) perform(ctx context.Context, op *operation) (err error) {
 		g.need = op.need
 		defer func() { g.need = requirement{} }()
 	}
+
 	switch op.kind {
 	case opQuery:
 		err = c.held.Query(ctx, op.Request, op.rows)
@@ -298,6 +327,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 	if c.tx != nil && c.tx.failed != nil {
 		return c.tx.failed
 	}
+
 	if c.tx == nil && !c.wrote && !op.onlyReads() {
 		// A read has bound the connection, and reads pass ErrTwoMasters and FenceOldMaster.
 		w := c.h.r.master.begin(ctx, resultConn, op.Query)
@@ -306,6 +336,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 		}
 		c.wrote = true
 	}
+
 	if op.kind == opBegin {
 		ctx = op.track(ctx, c.source)
 	}
@@ -320,11 +351,13 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 		}
 		tx.untouched = op.kind == opPrepare && err == nil
 	}
+
 	if c.mayWrite(op) {
 		c.noteWrite()
 	} else if tr := c.h.r.trackerOf(ctx); tr != nil {
 		tr.noteRead(c.source)
 	}
+
 	if err != nil && !contextEnded(ctx) {
 		fault := c.report(err)
 		if fault == FaultConnection && c.tx == nil && c.mayWrite(op) && !repeatable(t.dialect, op.Query, FaultConnection, err) {
@@ -333,6 +366,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 			err = markPartial(t.dialect, op.Query, err)
 		}
 	}
+
 	if t.timed && op.executes() {
 		c.h.r.logCall(ctx, t, c.source, op.Query, op.traced(t), began, err)
 	}
@@ -344,10 +378,13 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 func (c *handleConn) report(err error) Fault {
 	t := c.h.r.top.Load()
 	fault := t.masterFault(err)
-	demoted := fault == FaultReadOnly && (c.tx == nil || !c.tx.readOnly)
-	if c.held == nil || t.dialect == dialect.SQLite || !demoted && fault != FaultConnection {
+	inReadOnlyTx := c.tx != nil && c.tx.readOnly
+	demoted := fault == FaultReadOnly && !inReadOnlyTx
+	unusable := demoted || fault == FaultConnection
+	if c.held == nil || t.dialect == dialect.SQLite || !unusable {
 		return fault
 	}
+
 	c.held.Discard()
 	c.source.requestProbe()
 	if demoted {

@@ -91,7 +91,9 @@ func (r *Router) MiddlewareWith(opts MiddlewareOptions) func(http.Handler) http.
 	if len(r.top.Load().cfg.TokenKey) == 0 && !opts.AllowUnsigned {
 		panic("dbrouter: Middleware needs Config.TokenKey: set it to 32 random bytes, the same on all servers")
 	}
-	opts.CookieName, opts.CookiePath = cmp.Or(opts.CookieName, TokenCookie), cmp.Or(opts.CookiePath, "/")
+
+	opts.CookieName = cmp.Or(opts.CookieName, TokenCookie)
+	opts.CookiePath = cmp.Or(opts.CookiePath, "/")
 	opts.SameSite = cmp.Or(opts.SameSite, http.SameSiteLaxMode)
 	if err := (&http.Cookie{Name: opts.CookieName, Path: opts.CookiePath, Domain: opts.CookieDomain}).Valid(); err != nil {
 		panic("dbrouter: correct CookieName, CookiePath or CookieDomain of MiddlewareOptions: " + err.Error())
@@ -99,6 +101,7 @@ func (r *Router) MiddlewareWith(opts MiddlewareOptions) func(http.Handler) http.
 	if opts.CookieMaxAge != 0 && opts.CookieMaxAge < time.Second {
 		panic("dbrouter: CookieMaxAge is " + opts.CookieMaxAge.String() + ": use at least 1 s, or 0 for TokenTTL")
 	}
+
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			ctx, s := WithSession(req.Context())
@@ -126,9 +129,11 @@ func (w *tokenWriter) readTokens() {
 	tokens := slices.Clone(w.req.Header.Values(TokenHeader))
 	for _, c := range w.req.Cookies() {
 		if rest, ok := strings.CutPrefix(c.Name, w.opts.CookieName); ok && isTokenSuffix(rest) {
-			w.cookies, tokens = append(w.cookies, c), append(tokens, c.Value)
+			w.cookies = append(w.cookies, c)
+			tokens = append(tokens, c.Value)
 		}
 	}
+
 	if len(tokens) > maxTokens {
 		tokens = []string{"too many"} // an invalid token
 	}
@@ -150,10 +155,16 @@ func (w *tokenWriter) addToken() {
 		return
 	}
 	w.done = true
+
 	t := w.r.top.Load()
-	if w.s.trackers.Load() == nil || w.opts.WritesOnly && !(w.s.Wrote() && t.hasReplicas()) {
+	if w.s.trackers.Load() == nil {
 		return
 	}
+	replicasMayLag := w.s.Wrote() && t.hasReplicas()
+	if w.opts.WritesOnly && !replicasMayLag {
+		return
+	}
+
 	// The request may be canceled after its write was committed, and the client's next request
 	// still needs the token.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.req.Context()), t.cfg.slack.Of(2*probeTimeout))
@@ -163,22 +174,27 @@ func (w *tokenWriter) addToken() {
 	if err != nil || token == "" {
 		return
 	}
+
 	w.Header().Set(TokenHeader, token)
 	w.setCookies(token, min(cmp.Or(w.opts.CookieMaxAge, t.cfg.TokenTTL), t.cfg.TokenTTL))
 }
 
 // setCookies puts token in the main cookie, in a slot or in both.
 func (w *tokenWriter) setCookies(token string, lifetime time.Duration) {
-	main, maxAge := w.opts.CookieName, max(int(lifetime/time.Second), 1)
+	main := w.opts.CookieName
+	maxAge := max(int(lifetime/time.Second), 1)
 	inMain := w.s.Wrote() || w.s.hadUnusableToken()
 	if !inMain && slices.ContainsFunc(w.cookies, func(c *http.Cookie) bool { return c.Value == token }) {
 		return
 	}
+
 	slots := min(slotBytes/(len(main)+len(token)), maxSlots)
 	slot := ""
-	if !inMain || !w.opts.WritesOnly && w.mayOvertake() && slots > 0 {
+	inBoth := inMain && !w.opts.WritesOnly && w.mayOvertake() && slots > 0
+	if !inMain || inBoth {
 		slot = w.freeSlot(max(slots, 1))
 	}
+
 	for _, c := range w.cookies {
 		if c.Name != main && c.Name != slot {
 			w.setCookie(c.Name, "", -1)

@@ -80,6 +80,7 @@ func (c *readCall) chooseSource(ctx context.Context, query string) {
 		c.toMaster()
 		return
 	}
+
 	list := t.reads
 	if rd.search {
 		list = t.searches
@@ -110,6 +111,7 @@ func (c *readCall) chooseByContext(ctx context.Context, rt *route, query string)
 	if rt.session != nil {
 		c.tr = rt.session.tracker(c.rd.r)
 	}
+
 	switch {
 	case rt.master:
 		c.s = c.t.master
@@ -144,14 +146,17 @@ func (c *readCall) chooseWhenLagging() {
 	if c.rd.search {
 		least = c.t.leastSearch
 	}
+
 	r := c.rd.r
 	switch {
 	case c.t.cfg.WhenLagging == LaggingError:
-		c.s, c.refusal = c.t.master, ErrLagging
+		c.s = c.t.master
+		c.refusal = ErrLagging
 	case c.rd.noMaster:
 		c.s = least
 	case r.extraReads.Add(1) <= int64(c.t.cfg.MaxExtraReads):
-		c.s, c.extra = c.t.read, true
+		c.s = c.t.read
+		c.extra = true
 	default:
 		r.extraReads.Add(-1)
 		c.s = least
@@ -163,10 +168,12 @@ func (rd *Reader) chooseStale(ctx context.Context, t *topology, d time.Duration,
 	if t.dialect == dialect.SQLite || len(t.replicas)+len(t.search) == 0 {
 		return t.read
 	}
+
 	need := rd.r.staleRequirement(ctx, t, d)
 	if s := rd.caughtUpReplica(t, need, tried); s != nil {
 		return s
 	}
+
 	list := t.replicas
 	if rd.search {
 		list = t.search
@@ -192,41 +199,50 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 	if sqlconn.FromProgram(*err) {
 		return false
 	}
+
 	r := c.rd.r
 	if sqlconn.DriverText(*err) == poolClosedText {
 		if c.s.retired.Load() && c.poolRetries < 10 {
 			c.poolRetries++
 			c.releaseExtra()
-			c.s, c.tried = nil, nil
+			c.s = nil
+			c.tried = nil
 			c.choose(ctx, query)
 			return c.refusal == nil
 		}
 		*err = r.closedError(*err)
 		return false
 	}
+
 	if contextEnded(ctx) {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Err() == nil {
 			c.s.requestProbe() // a deadline proves no fault, so let a probe decide
 		}
 		return false
 	}
+
 	fault := c.t.classifyOn(c.s, *err)
 	if fault != FaultReadOnly {
 		c.s.noteReadResult(*err)
 	}
+
 	free := false // the replica did no work, so another attempt needs no budget
 	if c.s.role == roleReplica || c.s.role == roleSearch {
 		switch {
 		case loginFailed(*err) && fault != FaultBusy:
-			fault, free = FaultConnection, true
+			fault = FaultConnection
+			free = true
 		case loginFailed(*err), errors.Is(*err, errBehind), fault == FaultNone && standbyRefusal(*err):
-			fault, free = FaultBusy, true
+			fault = FaultBusy
+			free = true
 		}
 	}
 	if c.hung {
-		fault, free = FaultBusy, true // the router canceled it, perhaps while it waited for the pool
+		fault = FaultBusy // the router canceled it, perhaps while it waited for the pool
+		free = true
 		c.s.counts.failed.Add(1)
 	}
+
 	switch fault {
 	case FaultReadOnly:
 		if c.s == c.t.master {
@@ -243,23 +259,32 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 	default:
 		return false
 	}
+
 	if c.s == c.t.master {
 		if fault == FaultConnection && r.classes.NeedsMaster(query) && !repeatable(c.t.dialect, query, fault, *err) {
 			*err = unknownOutcome(*err)
 		}
 		return false
 	}
+
 	t := r.top.Load()
 	other := c.alternative(ctx, t)
-	if other == nil ||
-		!free && !r.budget.take(r.replica.turn.Load()+r.search.turn.Load()+r.reports.turn.Load(), 2*t.cfg.MaxOpenConns) {
-		if c.rd.noMaster && (c.hung || fault == FaultConnection || errors.Is(*err, errBehind)) {
+	moves := other != nil
+	if moves && !free {
+		reads := r.replica.turn.Load() + r.search.turn.Load() + r.reports.turn.Load()
+		moves = r.budget.take(reads, 2*t.cfg.MaxOpenConns)
+	}
+	if !moves {
+		unavailable := c.hung || fault == FaultConnection || errors.Is(*err, errBehind)
+		if c.rd.noMaster && unavailable {
 			c.refusal = fmt.Errorf("%w: %w", ErrNoReplica, *err)
 		}
 		return false
 	}
+
 	r.readsMoved.Add(1)
-	c.t, c.s = t, other
+	c.t = t
+	c.s = other
 	c.requireOwnWrites(ctx)
 	c.s.counts.moved.Add(1)
 	return true
@@ -267,13 +292,16 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 
 // alternative marks c.s as tried, and returns another source that may serve the call, or nil.
 func (c *readCall) alternative(ctx context.Context, t *topology) (other *source) {
-	for other = c.s; other == c.s || c.rd.noMaster && other.leadsToMaster(); {
-		c.tried, other = append(c.tried, other), nil
+	forbidden := func(s *source) bool { return c.rd.noMaster && s.leadsToMaster() }
+	for other = c.s; other == c.s || forbidden(other); {
+		c.tried = append(c.tried, other)
+		other = nil
 		if rt := routeOf(ctx); rt != nil && rt.stale > 0 {
 			other = c.rd.chooseStale(ctx, t, rt.stale, c.tried)
 		} else if c.tr != nil {
 			other = c.tr.choose(ctx, c.rd, t, c.tried)
 		}
+
 		if other == nil {
 			other = t.nextSource(c.rd.search, c.tried)
 		}
@@ -313,6 +341,7 @@ func (c *readCall) end(ctx context.Context, query string, args []any, err error)
 	if c.refusal != nil {
 		err = c.refusal
 	}
+
 	if c.tr != nil && c.refusal == nil {
 		switch onMaster := c.s.role == roleMaster; {
 		case onMaster && err != nil && c.rd.r.failedWithoutEffect(ctx, c.t, query, err):
@@ -322,6 +351,7 @@ func (c *readCall) end(ctx context.Context, query string, args []any, err error)
 			c.tr.noteRead(c.s)
 		}
 	}
+
 	if c.t.timed {
 		c.rd.r.logCall(ctx, c.t, c.s, query, args, c.began, err)
 	}

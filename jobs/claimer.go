@@ -99,26 +99,32 @@ func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 // claimAbove is claim with the given floors, which may be nil.
 func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, error) {
 	queue := req.Queue
-	rules, losses := c.promoter.queueRules()[queue], c.attempts.leaseLosses()
+	rules := c.promoter.queueRules()[queue]
+	losses := c.attempts.leaseLosses()
 	if floors != nil {
 		req.Floors = floors.current()
 	}
+
 	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
 	ctx, cancel := context.WithTimeout(connbudget.WithTask(c.runCtx, "claim"), c.times.queryTimeout)
 	jobs, wait, err := c.store.Claims().Claim(ctx, req)
 	cancel()
+
 	if floors != nil {
 		floors.advance(req, jobs, time.Since(began))
 	}
-	c.unknownOutcome, c.queueFull = err != nil, wait != 0 && len(jobs) == 0
+	c.unknownOutcome = err != nil
+	c.queueFull = wait != 0 && len(jobs) == 0
 	delete(c.throttled, queue)
 	if wait > 0 {
 		c.throttled[queue] = throttle{rules, time.Now(), wait}
 	}
+
 	// All attempts are registered before any can end, as the recorder's use of isCurrent requires.
-	contexts, attempts := make([]context.Context, len(jobs)), make([]*execution, len(jobs))
+	contexts := make([]context.Context, len(jobs))
+	attempts := make([]*execution, len(jobs))
 	for i := range jobs {
 		c.unclaimed.Delete(jobs[i].ID)
 		contexts[i], attempts[i] = c.executor.begin(c.runCtx, &jobs[i], losses)
@@ -141,24 +147,30 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	if c.executor.backlog.Load() && c.attempts.mostlyBusy() {
 		_ = backoff.Sleep(ctx, time.Millisecond) // lets attempts that end together share one claim
 	}
+
 	if c.unknownOutcome || !time.Now().Before(c.nextLostCheck) {
 		if err := c.releaseLostClaims(ctx); err != nil {
 			return 0, err
 		}
-		c.unknownOutcome, c.nextLostCheck = false, time.Now().Add(c.times.lease)
+		c.unknownOutcome = false
+		c.nextLostCheck = time.Now().Add(c.times.lease)
 	}
+
 	if !c.liveness.holdsLease() {
 		return c.times.heartbeat, nil // the next accepted heartbeat wakes the loop
 	}
 	if wait, err := c.isolate(ctx); wait || err != nil {
 		return isolationPoll, err
 	}
+
 	// Assume a backlog until the claims have returned, so that a worker that becomes free meanwhile
 	// wakes the loop.
 	c.executor.backlog.Store(true)
-	wait, total := c.poll, 0
+	wait := c.poll
+	total := 0
 	queues, _ := c.workers.serves()
 	backlog := slices.ContainsFunc(queues, func(queue string) bool { return c.attempts.freeWorkers(queue) == 0 })
+
 	began := time.Now()
 	blocked, err := c.overtake(ctx)
 	if err != nil {
@@ -166,14 +178,18 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	}
 	open := c.openQueues()
 	if blocked {
-		open, backlog = slices.DeleteFunc(open, func(queue string) bool { return queue == defaultQueue }), true
+		open = slices.DeleteFunc(open, func(queue string) bool { return queue == defaultQueue })
+		backlog = true
 	}
+
 	for _, queue := range open {
 		free := c.attempts.freeWorkers(queue)
 		if free == 0 { // SetConcurrency has just lowered it
 			continue
 		}
-		c.usedDedicated, c.queueFull = false, false
+
+		c.usedDedicated = false
+		c.queueFull = false
 		n, err := c.claimInTurn(ctx, queue, min(free, claimBatch))
 		total += n
 		if err != nil {
@@ -182,23 +198,30 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		if queue == defaultQueue {
 			c.noteClaims(n, min(free, claimBatch))
 		}
+
 		r := c.rotations[queue]
 		if r.floors.used { // a claim that began at a floor may have passed over a job
-			wait, r.floors.used = min(wait, time.Until(r.floors.rescanAt)), false
+			wait = min(wait, time.Until(r.floors.rescanAt))
+			r.floors.used = false
 		}
-		if r.more || n == claimBatch && free > n || n == free && c.usedDedicated {
+		batchWasFull := n == claimBatch && free > n
+		workersStillFree := n == free && c.usedDedicated
+		if r.more || batchWasFull || workersStillFree {
 			wait = 0
 		} else if r.wait > 0 {
 			wait = min(wait, r.wait)
 		}
+
 		// A claim of several kinds can return fewer jobs than are ready if it races with another
 		// node, so any claim of more than one job suggests a backlog.
 		backlog = backlog || n > 1 || n == min(free, claimBatch) || c.clusterLimits[queue] > 0
 	}
+
 	c.executor.backlog.Store(backlog)
 	if !slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
 		c.calls.behind = c.servesCalls()
 	}
+
 	wait = min(wait, c.untilProbe())
 	for _, t := range c.throttled {
 		if t.wait > began.Sub(t.since) {

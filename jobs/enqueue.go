@@ -87,7 +87,8 @@ func (r *Runner) checkUsable(tx Tx) error {
 }
 
 func requests(opts *EnqueueOptions, args ...Args) []*EnqueueRequest {
-	values, batch := make([]EnqueueRequest, len(args)), make([]*EnqueueRequest, len(args))
+	values := make([]EnqueueRequest, len(args))
+	batch := make([]*EnqueueRequest, len(args))
 	for i := range args {
 		values[i].Args = args[i]
 		if opts != nil {
@@ -106,11 +107,14 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		if err != nil {
 			return err
 		}
+
 		row := in.row()
 		row.OpensBatch = opensBatch
-		if opensBatch && (row.UniqueKey+row.OrderKey != "" || row.After != nil) {
+		dependsOnOthers := row.UniqueKey+row.OrderKey != "" || row.After != nil
+		if opensBatch && dependsOnOthers {
 			return errors.New("jobs: the callback of a batch has a UniqueKey, an OrderKey or After: leave those out")
 		}
+
 		var id int64
 		r.enqueuing.Track(func() error {
 			id, err = s.Inserts().Insert(ctx, row)
@@ -119,6 +123,7 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 			}
 			return err
 		})
+
 		if err == nil {
 			if !r.announcer.follow(id, row, s != r.store) {
 				r.enqueued(ctx, s, []store.NewJob{row})
@@ -133,13 +138,16 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 }
 
 func (r *Runner) enqueueAll(ctx context.Context, s *store.Store, all []EnqueueRequest) ([]int64, error) {
-	batch, ids := make([]*EnqueueRequest, len(all)), make([]int64, len(all))
+	batch := make([]*EnqueueRequest, len(all))
+	ids := make([]int64, len(all))
 	for i, req := range all {
 		batch[i] = &EnqueueRequest{Args: req.Args, Options: req.Options}
 	}
+
 	n, err := r.enqueueMany(ctx, s, slices.Clone(batch), true) // middleware may reorder its slice
 	for i, req := range batch {
-		if ids[i] = req.ID; req.Duplicate != all[i].Duplicate {
+		ids[i] = req.ID
+		if req.Duplicate != all[i].Duplicate {
 			all[i].Duplicate = req.Duplicate
 		}
 	}
@@ -150,6 +158,7 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 	if len(batch) == 0 {
 		return 0, nil
 	}
+
 	err = r.aroundEnqueue(ctx, batch, func(ctx context.Context) error {
 		groups, distinct, err := prepareMany(batch, wantIDs)
 		if err != nil {
@@ -159,8 +168,10 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 		if err != nil {
 			return fmt.Errorf("jobs: enqueue %d jobs: %w", len(batch), err)
 		}
+
 		for i := 0; wantIDs && i < len(batch); i++ {
-			batch[i].ID, batch[i].Duplicate = ids[i], duplicates[i]
+			batch[i].ID = ids[i]
+			batch[i].Duplicate = duplicates[i]
 		}
 		n = len(batch)
 		r.enqueued(ctx, s, distinct)
@@ -172,7 +183,9 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 // prepareMany validates a batch and splits it into runs with equal options, apart from the value of
 // UniqueKey. It also returns one job of each kind in each run.
 func prepareMany(batch []*EnqueueRequest, allowKeys bool) (groups [][]store.NewJob, distinct []store.NewJob, err error) {
-	rows, kinds, first := make([]store.NewJob, len(batch)), map[string]bool{}, 0
+	rows := make([]store.NewJob, len(batch))
+	kinds := map[string]bool{}
+	first := 0
 	for i, req := range batch {
 		if key := req.Options.UniqueKey; key != "" && !allowKeys {
 			return nil, nil, fmt.Errorf("jobs: EnqueueOptions.UniqueKey is %q for %d jobs: use Enqueue for each, or EnqueueAll", key, len(batch))
@@ -181,16 +194,21 @@ func prepareMany(batch []*EnqueueRequest, allowKeys bool) (groups [][]store.NewJ
 		if err != nil {
 			return nil, nil, fmt.Errorf("jobs: number %d: %w", i, err)
 		}
+
 		run := batch[first].Options
 		if run.UniqueKey != "" {
 			run.UniqueKey = cmp.Or(req.Options.UniqueKey, run.UniqueKey)
 		}
-		if rows[i] = in.row(); req.Options != run {
-			groups, first = append(groups, rows[first:i]), i
+		rows[i] = in.row()
+		if req.Options != run {
+			groups = append(groups, rows[first:i])
+			first = i
 			clear(kinds)
 		}
+
 		if !kinds[in.kind] {
-			kinds[in.kind], distinct = true, append(distinct, rows[i])
+			kinds[in.kind] = true
+			distinct = append(distinct, rows[i])
 		}
 	}
 	return append(groups, rows[first:]), distinct, nil
@@ -204,10 +222,12 @@ func (r *Runner) enqueued(ctx context.Context, s *store.Store, rows []store.NewJ
 			r.tenantQueues.LoadOrStore(j.Queue, true)
 		}
 	}
+
 	if s != r.store {
 		r.notifier.wakeAfterCommit()
 		return
 	}
+
 	var changes store.Changes
 	var due, ready bool
 	for _, j := range rows {
@@ -225,6 +245,7 @@ func (r *Runner) enqueued(ctx context.Context, s *store.Store, rows []store.NewJ
 			ready = true
 		}
 	}
+
 	_ = r.promoter.settle(ctx, changes) // the jobs exist, and a promoter will release them
 	if due {
 		r.notifier.wake(topicDue)

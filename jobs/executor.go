@@ -44,6 +44,7 @@ func (x *executor) begin(runCtx context.Context, c *store.Claimed, losses int) (
 	w := x.workers.of(c.Kind)
 	queue, tenant := store.SplitLane(c.Lane)
 	ctx, cancel := context.WithCancelCause(runCtx)
+
 	e := &execution{
 		executor: x, worker: w, id: c.ID, attempt: c.Attempt, uncounted: c.Uncounted, queue: queue, tenant: tenant, kind: c.Kind,
 		maxAttempts: cmp.Or(int(c.MaxAttempts), w.opts.MaxAttempts), suspicion: suspicionOf(int(c.Crashes)),
@@ -79,6 +80,7 @@ func (x *executor) execute(ctx context.Context, e *execution) {
 		ctx, stop = context.WithTimeoutCause(ctx, d, e.worker.timeout)
 		defer stop()
 	}
+
 	res := result{e: e}
 	defer func() { // deferred, because any of that code may call runtime.Goexit
 		if res.outcome == "" {
@@ -87,10 +89,15 @@ func (x *executor) execute(ctx context.Context, e *execution) {
 		}
 		x.submit(res)
 	}()
+
 	err := errGoexit
 	defer func() {
 		res.took = time.Since(e.began)
-		if failure := guard(func() error { res.classify(err, context.Cause(ctx)); return nil }); failure != nil {
+		failure := guard(func() error {
+			res.classify(err, context.Cause(ctx))
+			return nil
+		})
+		if failure != nil {
 			res.err = fmt.Errorf("the worker returned a broken error of type %T: %w", err, failure)
 		}
 	}()
@@ -118,6 +125,7 @@ func (x *executor) submit(res result) {
 	res.e.mu.Lock() // Progress starts no write after this
 	res.e.returned.Store(true)
 	res.e.mu.Unlock()
+
 	x.results <- res
 	x.attempts.release(res.e)
 	if x.backlog.Load() {
@@ -133,8 +141,10 @@ func (res *result) classify(err, cause error) {
 			res.outcome = store.OutSucceeded
 			return
 		}
-		err, cause = errUncommitted, nil // the recorder drops this error if the commit happened
+		err = errUncommitted // the recorder drops this error if the commit happened
+		cause = nil
 	}
+
 	res.err = errors.New(err.Error())
 	var v *verdict
 	var later *snooze
@@ -142,18 +152,23 @@ func (res *result) classify(err, cause error) {
 	case errors.Is(cause, ErrCancelled):
 		res.outcome = store.OutCancelled
 	case errors.Is(err, errDisabled):
-		res.outcome, res.err = store.OutSkipped, errDisabled
+		res.outcome = store.OutSkipped
+		res.err = errDisabled
 	case errors.As(err, &later):
-		res.outcome, res.delay, res.err = store.OutSnoozed, later.delay, nil
+		res.outcome = store.OutSnoozed
+		res.delay = later.delay
+		res.err = nil
 	case cause != nil && !errors.Is(cause, errTimeout):
 		res.outcome = store.OutPending // after a shutdown, a hard stop or the loss of the lease
 	case errors.As(err, &v):
-		res.outcome, res.err = v.outcome, errors.New(v.Error())
+		res.outcome = v.outcome
+		res.err = errors.New(v.Error())
 	case err == errUncommitted:
 		res.fail()
 	default:
 		if cause != nil {
-			err, res.err = errors.Join(cause, err), fmt.Errorf("%w: %w", cause, res.err)
+			err = errors.Join(cause, err)
+			res.err = fmt.Errorf("%w: %w", cause, res.err)
 		}
 		res.fail()
 		res.applyPolicy(err)

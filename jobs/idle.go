@@ -22,6 +22,9 @@ func (i *idleness) record(idle bool, began time.Time) (was bool) {
 
 // covers reports whether the finding is recent enough to replace a poll with the given interval.
 func (i *idleness) covers(interval time.Duration) bool {
+	// The promoter renews the finding at the same interval, and its round may begin a little late.
+	grace := interval / 4
+
 	at := i.at.Load()
-	return at != nil && time.Since(*at)-interval < interval/4
+	return at != nil && time.Since(*at)-interval < grace
 }

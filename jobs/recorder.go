@@ -66,27 +66,34 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 		a := res.e.fence()
 		if res.outcome == store.OutSucceeded && res.e.currentOutput() == "" && res.e.latestProgress() == nil &&
 			!res.waitForKey && a.Server == "" && r.attempts.isCurrent(res.e) { // see Complete
-			plain, attempts = append(plain, res), append(attempts, a)
+			plain = append(plain, res)
+			attempts = append(attempts, a)
 		} else {
 			others = append(others, res)
 		}
 	}
-	unrecorded, skipped := attempts, []store.Attempt(nil)
+
+	unrecorded := attempts
+	var skipped []store.Attempt
 	r.retry(runCtx, "record results", func(ctx context.Context) error {
 		stale, locked, err := r.store.Attempts().Complete(ctx, attempts)
 		if err == nil {
-			unrecorded, skipped = stale, locked
+			unrecorded = stale
+			skipped = locked
 		}
 		return err
 	})
 	outcomes := r.recordOthers(runCtx, others)
-	promote, freedClusterSlot := false, false
+
+	promote := false
+	freedClusterSlot := false
 	var changes store.Changes
 	settle := func(res result, outcome string) {
 		if outcome == outLocked {
 			locked = append(locked, res)
 			return
 		}
+
 		e := res.e
 		r.attempts.remove(e)
 		promote = promote || e.schedule != "" || outcome == store.OutPending || outcome == store.OutRetryable || outcome == store.OutSnoozed
@@ -95,11 +102,13 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 		if !r.promoter.independent.Load() {
 			changes.Ended = append(changes.Ended, e.id)
 		}
+
 		if outcome == store.OutFailed || outcome == store.OutDiscarded {
 			r.notifier.wakeFailures.send()
 		}
 		r.report(res, outcome)
 	}
+
 	for i, res := range plain {
 		outcome := ""
 		if slices.Contains(skipped, attempts[i]) {
@@ -112,6 +121,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 	for i, res := range others {
 		settle(res, outcomes[i])
 	}
+
 	if !changes.Empty() {
 		ctx, stop := context.WithTimeout(runCtx, r.times.record) // after a hard stop, settle only defers
 		if err := r.promoter.settle(connbudget.WithTask(ctx, "settle"), changes); err != nil && runCtx.Err() == nil {
@@ -119,6 +129,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 		}
 		stop()
 	}
+
 	if promote { // a schedule's next job may be free to start, or a retry may be the next job due
 		r.notifier.wakeLocal(topicDue)
 	}
@@ -160,6 +171,7 @@ func (r *recorder) recordOthers(runCtx context.Context, batch []result) []string
 	rejections := make([]int, len(batch))
 	var left []int
 	together := true
+
 	r.retry(runCtx, "record results", func(ctx context.Context) error {
 		if together {
 			err := r.recordInTx(ctx, batch, outcomes)
@@ -171,6 +183,7 @@ func (r *recorder) recordOthers(runCtx context.Context, batch []result) []string
 				left = append(left, i)
 			}
 		}
+
 		var errs []error
 		var again []int
 		for n, i := range left {
@@ -178,12 +191,14 @@ func (r *recorder) recordOthers(runCtx context.Context, batch []result) []string
 			if err == nil {
 				continue
 			}
+
 			// the failure is not specific to this result
 			if r.store.Attempts().Touch(ctx, batch[i].e.fence()) != nil {
 				errs = append(errs, err)
 				again = append(again, left[n:]...)
 				break
 			}
+
 			switch rejections[i]++; rejections[i] {
 			case maxRejections:
 				batch[i] = batch[i].fallback(err)
@@ -239,6 +254,7 @@ func (r *recorder) recordInTx(ctx context.Context, batch []result, outcomes []st
 	if len(ids) == 0 {
 		return nil
 	}
+
 	recorded := slices.Clone(outcomes)
 	locked, err := r.store.WithFree(ctx, slices.Compact(ids), ending, func(tx *store.Store, free []int64) (err error) {
 		for i := 0; i < len(batch) && err == nil; i++ {
@@ -251,6 +267,7 @@ func (r *recorder) recordInTx(ctx context.Context, batch []result, outcomes []st
 	if err != nil {
 		return err
 	}
+
 	for i, res := range batch {
 		if outcomes[i] == "" && slices.Contains(locked, res.e.id) {
 			recorded[i] = outLocked
@@ -269,6 +286,7 @@ func (r *recorder) recordOne(ctx context.Context, tx *store.Store, res result) (
 			return "", err
 		}
 	}
+
 	if e.completing.Load() {
 		done, err := tx.Attempts().Completed(ctx, e.fence())
 		if err != nil {
@@ -278,6 +296,7 @@ func (r *recorder) recordOne(ctx context.Context, tx *store.Store, res result) (
 			return store.OutSucceeded, nil
 		}
 	}
+
 	text := ""
 	if res.err != nil {
 		text = truncateText(res.err.Error(), maxErrorText)

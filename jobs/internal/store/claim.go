@@ -96,6 +96,7 @@ func (s Claims) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.D
 	if err != nil {
 		return nil, 0, err
 	}
+
 	slices.SortFunc(jobs, func(a, b Claimed) int {
 		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.RunUS, b.RunUS), cmp.Compare(a.ID, b.ID))
 	})
@@ -129,10 +130,12 @@ func (s Claims) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time
 	if c.ClusterLimit > 0 {
 		var running int
 		err := s.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {runs} AND `+s.inQueue(c.Queue), nil, &running)
-		if c.Limit = min(c.Limit, c.ClusterLimit-running); err != nil || c.Limit <= 0 {
+		c.Limit = min(c.Limit, c.ClusterLimit-running)
+		if err != nil || c.Limit <= 0 {
 			return nil, UntilAJobEnds, err
 		}
 	}
+
 	if c.Suspect != nil {
 		if ok, err := s.Nodes().suspectHasRoom(ctx, c.Suspect); err != nil || !ok {
 			return nil, 0, err
@@ -146,16 +149,22 @@ func (s Claims) claim(ctx context.Context, c Claim) ([]Claimed, error) {
 		query, args := s.ClaimSQL(c)
 		return collect(ctx, s, (*Claimed).fields, query, args...)
 	}
+
 	jobs, err := s.lockOnMySQL(ctx, c)
 	if err != nil || len(jobs) == 0 {
 		return nil, err
 	}
+
 	ids := make([]int64, len(jobs))
 	for i := range jobs {
-		jobs[i].Attempt, jobs[i].Now = jobs[i].Attempt+1, jobs[0].Now
+		jobs[i].Attempt++
+		jobs[i].Now = jobs[0].Now
 		ids[i] = jobs[i].ID
 	}
-	if n, err := s.exec(ctx, strings.Replace(s.claimUpdate(c, `id IN (`+numbers(ids)+`)`), `{start}`, number(jobs[0].Now), 1)); err != nil || n == 0 {
+
+	update := s.claimUpdate(c, `id IN (`+numbers(ids)+`)`)
+	update = strings.Replace(update, `{start}`, number(jobs[0].Now), 1)
+	if n, err := s.exec(ctx, update); err != nil || n == 0 {
 		return nil, err
 	}
 	return jobs, nil
@@ -199,6 +208,7 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 	case dialect.SQLite:
 		return s.claimUpdate(c, `id IN (SELECT id`+s.pick(c, number(c.Limit))+`)`) + ` RETURNING ` + s.claimedColumns(), nil
 	}
+
 	array := func(of, text string) string { // the subquery hides its length from the planner
 		if s.libpq {
 			text = s.quote(text)
@@ -207,6 +217,7 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 		}
 		return `CAST((SELECT CAST(CAST(` + text + ` AS text) AS ` + of + `[])) AS ` + of + `[])`
 	}
+
 	if len(c.Others) > 0 {
 		var lanes textArray
 		var limits []int64
@@ -218,9 +229,11 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 			`) s(lane, n), LATERAL (SELECT ctid` + s.pickIn(c, `s.lane`, `s.n`) + `) j`
 		return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + s.claimedColumns(), args
 	}
+
 	var limit string
 	limit, args = s.variable(number(c.Limit), nil)
 	limit = `(SELECT CAST(CAST(` + limit + ` AS text) AS int))` // see Store.limit
+
 	pick := `SELECT ctid` + s.pick(c, limit)
 	if len(c.Floors) > 0 {
 		var arrays []string
@@ -282,17 +295,20 @@ func (s Claims) lockOnMySQL(ctx context.Context, c Claim) ([]Claimed, error) {
 		query, _ := s.ClaimSQL(c)
 		return collect(ctx, s, (*Claimed).fields, query)
 	}
+
 	var heads []string
 	limit := number(c.Limit)
 	for _, k := range c.Kinds {
 		heads = append(heads, `(SELECT kind, priority, run_us, id`+s.headOfKind(c, s.quote(k.Name), limit)+`)`)
 	}
+
 	type share struct {
 		kind string
 		jobs int
 	}
 	shares, err := collect(ctx, s, func(h *share) []any { return []any{&h.kind, &h.jobs} },
 		sharesOf(`(`+strings.Join(heads, ` UNION ALL `)+`)`, limit))
+
 	var all []Claimed
 	for _, h := range shares {
 		jobs, err := s.lockOnMySQL(ctx, Claim{Queue: c.Queue, Tenant: c.Tenant, Kinds: []Kind{{Name: h.kind}}, Limit: h.jobs})

@@ -93,12 +93,14 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 	if err := s.beginCreate(ctx, "put", key); err != nil {
 		return Object{}, err
 	}
+
 	if opts == nil {
 		opts = &PutOptions{}
 	}
 	if err := opts.check(); err != nil {
 		return Object{}, fmt.Errorf("filestore: put %q: %w: %w", key, fs.ErrInvalid, err)
 	}
+
 	if opts.Filename != "" {
 		opts = new(*opts)
 		inline := strings.HasPrefix(opts.ContentDisposition, "inline")
@@ -113,11 +115,13 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 		return Object{}, s.end("put", key,
 			fmt.Errorf("%w: this driver stores no HTTP headers or file name", errors.ErrUnsupported))
 	}
+
 	s.puts.Add(1)
 	began := time.Now()
 	src, done := newSource(ctx, r)
 	o, err := s.driver.Put(ctx, key, src, opts)
 	done()
+
 	s.putTime.Add(int64(time.Since(began)))
 	if err == nil {
 		s.bytesIn.Add(o.Size)

@@ -21,13 +21,16 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if opts.IfMatch != "" {
 		return filestore.Object{}, fmt.Errorf("IfMatch: %w: a shared directory has no compare-and-set", errors.ErrUnsupported)
 	}
+
 	m := meta{
 		Key: key, ContentType: opts.ContentType, Metadata: opts.Metadata,
 		CacheControl: opts.CacheControl, ContentEncoding: opts.ContentEncoding, Expires: opts.Expires,
 		ContentDisposition: opts.ContentDisposition, ContentLanguage: opts.ContentLanguage,
 	}
+
 	return d.write(ctx, func(st *staged) error {
-		st.meta, st.ifAbsent = m, opts.IfAbsent
+		st.meta = m
+		st.ifAbsent = opts.IfAbsent
 		if opts.IfAbsent {
 			if st.vol.links.Load() == linksUnsupported {
 				return fmt.Errorf("IfAbsent: %w: this file system has no hard links", errors.ErrUnsupported)
@@ -36,6 +39,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 				return errors.Join(fs.ErrExist, f.Close())
 			}
 		}
+
 		if err := st.create(st.vol.onOtherDevice(key)); err != nil {
 			return err
 		}
@@ -64,11 +68,13 @@ func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestor
 	if err != nil {
 		return filestore.Object{}, err
 	}
+
 	return await(ctx, cancelGrace, func() (filestore.Object, error) {
 		if err := d.checkSameVolume(st); err != nil {
 			st.discard()
 			return filestore.Object{}, err
 		}
+
 		o, err := st.commit(ctx)
 		if isCrossDevice(err) { // A bind mount or a quota tree has the device number of its parent.
 			if err = st.moveBeside(); err == nil {
@@ -84,7 +90,10 @@ func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestor
 
 // commit gives the staged file its name.
 func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
-	d, key, temp := st.vol, st.meta.Key, st.meta.Source
+	d := st.vol
+	key := st.meta.Key
+	temp := st.meta.Source
+
 	old, _ := d.root.Lstat(key)
 	if old != nil {
 		defer d.freeLater(key, old)()
@@ -92,9 +101,11 @@ func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
 	if st.extends != nil {
 		st.keepSpare()
 	}
+
 	if err := d.place(ctx, temp, st.info, key, st.ifAbsent); err != nil {
 		return filestore.Object{}, err
 	}
+
 	if st.ifAbsent || !strings.HasPrefix(temp, tempDir) {
 		d.removeTemp(temp)
 	}
@@ -131,10 +142,12 @@ func (d *volume) freeLater(key string, old fs.FileInfo) (release func()) {
 
 // place durably renames the file from, described by fi, to key. With ifAbsent it links it instead.
 func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key string, ifAbsent bool) error {
-	dir, publish := path.Dir(key), d.root.Rename
+	dir := path.Dir(key)
+	publish := d.root.Rename
 	if ifAbsent {
 		publish = d.root.Link
 	}
+
 	var err error
 	for range folderAttempts {
 		if err := ctx.Err(); err != nil {
@@ -143,6 +156,7 @@ func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key str
 		if err = publish(from, key); err == nil {
 			return d.syncDir(dir)
 		}
+
 		now, statErr := d.root.Lstat(key)
 		if statErr == nil && os.SameFile(now, fi) { // NFS sent the request twice.
 			return d.syncDir(dir)
@@ -155,6 +169,7 @@ func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key str
 			}
 			continue
 		}
+
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
@@ -166,7 +181,9 @@ func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key str
 			break
 		}
 	}
-	if isNotDir(err) || isBadLink(err) && d.throughLink(dir) {
+
+	belowBadLink := isBadLink(err) && d.throughLink(dir)
+	if isNotDir(err) || belowBadLink {
 		return errIsObject
 	}
 	if errors.Is(err, fs.ErrExist) {

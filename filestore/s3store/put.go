@@ -44,6 +44,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	case opts.IfMatch != "" && !d.server().ifMatch:
 		return filestore.Object{}, fmt.Errorf("IfMatch: %w by this server", errors.ErrUnsupported)
 	}
+
 	partSize, err := d.partSize(opts.Size)
 	if err != nil {
 		return filestore.Object{}, err
@@ -58,6 +59,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if err := expect.Check(opts, int64(len(first)), sum); err != nil {
 		return filestore.Object{}, err
 	}
+
 	id := ""
 	put := d.putOptions(key, opts, sum)
 	if opts.IfAbsent || opts.IfMatch != "" {
@@ -68,6 +70,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if err := d.guard(ctx, key, opts); err != nil {
 		return filestore.Object{}, err
 	}
+
 	var replaced minio.ObjectInfo // an earlier probe under the same key
 	if isOwn(key) && d.versioned.Load() {
 		replaced, _ = d.head(ctx, key)
@@ -76,6 +79,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if err != nil {
 		return d.resolveFailedWrite(ctx, key, id, opts, err)
 	}
+
 	if info.VersionID != "" && info.VersionID != replaced.VersionID {
 		d.removeVersion(ctx, key, replaced.VersionID)
 	}
@@ -97,6 +101,7 @@ func (d *driver) putSingle(ctx context.Context, key string, b []byte, p protecti
 	for name := range p.header {
 		put.UserMetadata[strings.ToLower(name)] = p.header.Get(name)
 	}
+
 	info, err := d.core.PutObject(ctx, d.cfg.Bucket, d.key(key), bytes.NewReader(b), int64(len(b)), p.md5, p.sha256, put)
 	if err != nil {
 		return info, err
@@ -125,7 +130,8 @@ func retryConflicts(ctx context.Context, write func() error) error {
 	for try := 1; ; try++ {
 		err := write()
 		folder := code(err) == "ExistingObjectIsDirectory" && try <= folderAttempts
-		if try == conflictAttempts || !isConflict(err) && !folder {
+		transient := isConflict(err) || folder
+		if try == conflictAttempts || !transient {
 			return err
 		}
 		if err := backoff.Sleep(ctx, time.Duration(try)*20*time.Millisecond); err != nil {
@@ -139,14 +145,17 @@ func retryConflicts(ctx context.Context, write func() error) error {
 // succeeded.
 func (d *driver) resolveFailedWrite(ctx context.Context, key, id string, opts *filestore.PutOptions, err error) (filestore.Object, error) {
 	refused := failedCondition(err)
-	if id != "" && (refused || isConflict(err) || code(err) == "NoSuchUpload") {
+	maybeOwnWrite := refused || isConflict(err) || code(err) == "NoSuchUpload"
+	if id != "" && maybeOwnWrite {
 		if i, err := d.head(ctx, key); err == nil {
 			if i.Metadata.Get("X-Amz-Meta-"+metaPut) == id {
 				return d.object(i), nil
 			}
-			refused = refused || opts.IfAbsent || opts.IfMatch != "" && opts.IfMatch != i.ETag
+			otherVersion := opts.IfMatch != "" && opts.IfMatch != i.ETag
+			refused = refused || opts.IfAbsent || otherVersion
 		}
 	}
+
 	switch err = d.translateError(ctx, err); {
 	case refused && opts.IfAbsent:
 		err = fs.ErrExist

@@ -28,9 +28,11 @@ func (d *driver) Put(
 	if len(key) > filestore.MaxKey {
 		return filestore.Object{}, filestore.CheckKey(key)
 	}
+
 	u := &upload{db: d.db, opts: opts, row: row{Object: opts.Object(key)}}
 	u.Version = rand.Text()
 	buf := buffers.Get().(*[chunkSize + 1]byte)
+
 	err := u.receive(ctx, r, buf[:])
 	if err == nil {
 		err = u.publish(ctx)
@@ -42,6 +44,7 @@ func (d *driver) Put(
 		}
 		return filestore.Object{}, err // A statement may still be reading the buffer.
 	}
+
 	buffers.Put(buf)
 	u.Modified = time.Now()
 	if u.old != nil && u.old.isPrefix() {
@@ -71,17 +74,26 @@ type upload struct {
 // the database.
 func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
 	source := expect.NewReader(r, u.opts)
-	for n, ended := 0, false; !ended; {
+	n := 0 // the bytes in buf
+	for ended := false; !ended; {
 		read, _ := io.ReadFull(source, buf[n:])
-		if ended = source.Err == io.EOF; source.Err != nil && !ended {
+		ended = source.Err == io.EOF
+		if source.Err != nil && !ended {
 			return source.Err
 		}
-		n, u.Size = n+read, source.Size
+
+		n += read
+		u.Size = source.Size
 		if u.Size <= chunkSize {
 			u.content = buf[:n]
 			break
 		}
-		for n > chunkSize || ended && n > 0 {
+
+		keep := chunkSize // A chunk waits until more content or the end follows it.
+		if ended {
+			keep = 0
+		}
+		for n > keep {
 			size := min(n, chunkSize)
 			if err := u.writeChunk(ctx, buf[:size]); err != nil {
 				return err
@@ -89,6 +101,7 @@ func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
 			n = copy(buf, buf[size:n])
 		}
 	}
+
 	u.SHA256 = source.Sum()
 	return nil
 }
@@ -99,24 +112,28 @@ func (u *upload) writeChunk(ctx context.Context, content []byte) error {
 		if err != nil {
 			return err
 		}
-		u.old, u.lease = old, newLease(u.Version)
+		u.old = old
+		u.lease = newLease(u.Version)
 		if err := u.lease.create(ctx, u.db, u.Key); err != nil {
 			return err
 		}
 	}
+
 	if err := u.lease.renew(ctx, u.db); err != nil {
 		return err
 	}
 	if u.old != nil {
 		u.old.compare(content)
 	}
+
 	// No sweep would find a chunk that was stored after a failover had lost the lease.
 	stored, err := u.db.paced(ctx, len(content), func() (bool, error) {
 		return u.db.exec(ctx, `INSERT INTO nines_file_chunks (version,n,content)
 			SELECT version,?,? FROM nines_file_versions WHERE version=? AND expires_us>{now}`,
 			u.chunks, content, u.lease.version)
 	})
-	if u.chunks++; err == nil && !stored {
+	u.chunks++
+	if err == nil && !stored {
 		return errChunksLost
 	}
 	return err
@@ -128,6 +145,7 @@ func (u *upload) publish(ctx context.Context) error {
 	if u.opts.IfAbsent {
 		conflict = fs.ErrExist
 	}
+
 	if u.chunks == 0 {
 		written, err := u.db.paced(ctx, len(u.content), func() (bool, error) {
 			return u.db.decide(ctx, u.writeRow)
@@ -137,6 +155,7 @@ func (u *upload) publish(ctx context.Context) error {
 		}
 		return err
 	}
+
 	_, err := u.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
 		return true, u.db.Transact(ctx, func(q expiring.Querier) error {
 			u.mayCommit.Store(false) // Transact repeats only a transaction that had no effect.
@@ -149,16 +168,19 @@ func (u *upload) publish(ctx context.Context) error {
 			} else if !complete {
 				return errChunksLost
 			}
+
 			written, err := u.writeRow(ctx, q)
 			if err != nil {
 				return err
 			} else if !written {
 				return conflict
 			}
+
 			u.mayCommit.Store(true)
 			return ctx.Err() // If Put has already read mayCommit, awaitWrite has ended ctx.
 		})
 	})
+
 	// SQLite writes at the commit, and rolls back if the disk is full.
 	const sqliteFull = 13
 	if u.db.Dialect == dialect.SQLite && u.db.Dialect.HasCode(err, sqliteFull) {
@@ -173,6 +195,7 @@ func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error)
 	args := []any{
 		[]byte(u.Version), u.Size, u.SHA256, encodeAttributes(u.Object), u.content, []byte(u.Key),
 	}
+
 	switch mysql := u.db.Dialect == dialect.MySQL; {
 	case u.opts.IfMatch != "":
 		statement = `UPDATE nines_files SET version=?,size=?,sha256=?,modified_us={now},attributes=?,
@@ -190,9 +213,11 @@ func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error)
 			sha256=excluded.sha256,modified_us=excluded.modified_us,attributes=excluded.attributes,
 			content=excluded.content`
 	}
+
 	written, err := u.db.affects(ctx, q, statement, args...)
 	if u.db.Dialect == dialect.MySQL && dialect.Is(err, dialect.Duplicate) {
 		return false, nil
 	}
-	return written || err == nil && !u.opts.IfAbsent && u.opts.IfMatch == "", err
+	unconditionalSuccess := err == nil && !u.opts.IfAbsent && u.opts.IfMatch == ""
+	return written || unconditionalSuccess, err
 }

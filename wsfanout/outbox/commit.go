@@ -92,11 +92,7 @@ func lifetimeOf(tx any) context.Context {
 			return nil
 		}
 		if _, ok := tx.(*sql.Tx); ok {
-			f := v.FieldByName("ctx")
-			if !f.IsValid() || f.Type() != reflect.TypeFor[context.Context]() {
-				return nil
-			}
-			return *(*context.Context)(f.Addr().UnsafePointer())
+			return privateContext(v)
 		}
 		field, ok := v.Type().FieldByName("Tx")
 		if !ok || !field.IsExported() {
@@ -109,6 +105,16 @@ func lifetimeOf(tx any) context.Context {
 		tx = f.Interface()
 	}
 	return nil
+}
+
+// privateContext returns the field ctx of an addressable struct, or nil if that has changed. Public
+// API reveals the end of a transaction only to a caller that keeps trying to use it.
+func privateContext(tx reflect.Value) context.Context {
+	field, ok := tx.Type().FieldByName("ctx")
+	if !ok || len(field.Index) != 1 || field.Type != reflect.TypeFor[context.Context]() {
+		return nil
+	}
+	return *(*context.Context)(tx.Field(field.Index[0]).Addr().UnsafePointer())
 }
 
 // followCommits relays this process's messages as soon as they are visible. It leaves errors and

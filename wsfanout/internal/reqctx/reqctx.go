@@ -22,34 +22,53 @@ import (
 func Detach(ctx context.Context) (detached context.Context, obstacle string) {
 	var found values
 	for v := reflect.ValueOf(ctx); ; {
-		name, parent := typeName(v.Type()), "Context"
-		v = reflect.Indirect(v)
-		switch name {
-		case "context.backgroundCtx", "context.todoCtx":
+		name := typeName(v.Type())
+		if name == "context.backgroundCtx" || name == "context.todoCtx" {
 			return &found, ""
-		case "context.cancelCtx", "context.timerCtx", "os/signal.signalCtx":
-		case "context.withoutCancelCtx":
-			parent = "c"
-		case "context.valueCtx":
-			key, val := v.FieldByName("key"), v.FieldByName("val")
-			if key.Kind() != reflect.Interface || val.Kind() != reflect.Interface || !v.CanAddr() {
-				return nil, name
-			}
-			e := entry{read(key), read(val)}
-			if !lasting(val) {
-				if e.val = cloneRoute(e.val); e.val == nil {
-					return nil, val.Elem().Type().String()
-				}
-			}
-			found = append(found, e)
-		default:
-			return nil, name
 		}
-		if v = v.FieldByName(parent); v.Kind() != reflect.Interface {
-			return nil, name
+
+		v, obstacle = found.collect(name, reflect.Indirect(v))
+		if obstacle != "" {
+			return nil, obstacle
 		}
-		v = v.Elem()
 	}
+}
+
+// collect adds the value of one context, if it has one, and returns its parent. A type that is
+// unknown, or lacks the fields that its name implies, is an obstacle.
+func (c *values) collect(name string, ctx reflect.Value) (parent reflect.Value, obstacle string) {
+	if ctx.Kind() != reflect.Struct {
+		return parent, name
+	}
+
+	parentField := "Context"
+	switch name {
+	case "context.cancelCtx", "context.timerCtx", "os/signal.signalCtx":
+	case "context.withoutCancelCtx":
+		parentField = "c"
+	case "context.valueCtx":
+		key := ctx.FieldByName("key")
+		val := ctx.FieldByName("val")
+		if key.Kind() != reflect.Interface || val.Kind() != reflect.Interface || !ctx.CanAddr() {
+			return parent, name
+		}
+
+		e := entry{read(key), read(val)}
+		if !lasting(val) {
+			if e.val = cloneRoute(e.val); e.val == nil {
+				return parent, val.Elem().Type().String()
+			}
+		}
+		*c = append(*c, e)
+	default:
+		return parent, name
+	}
+
+	field := ctx.FieldByName(parentField)
+	if field.Kind() != reflect.Interface || field.IsNil() {
+		return parent, name
+	}
+	return field.Elem(), ""
 }
 
 // read returns the value of an addressable field, even if the field is not exported.

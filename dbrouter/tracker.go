@@ -190,13 +190,16 @@ func (tr *tracker) choose(ctx context.Context, rd *Reader, t *topology, tried []
 	if t.dialect == dialect.SQLite {
 		return t.read // SQLite's read pool sees every commit
 	}
-	if len(t.healthyReplicas) == 0 && (!rd.search || len(t.healthySearch) == 0) {
+
+	searchAvailable := rd.search && len(t.healthySearch) > 0
+	if len(t.healthyReplicas) == 0 && !searchAvailable {
 		if tr.upToDate() && tr.required.Load() == nil && tr.lastWrite.Load() == 0 && tr.replica.Load() == nil {
 			return nil
 		}
 		tr.r.sessionReads.master.Add(1)
 		return t.master
 	}
+
 	if len(tried) == 0 && tr.upToDate() {
 		need := tr.requirement()
 		if last := tr.replica.Load(); last != nil {
@@ -212,6 +215,7 @@ func (tr *tracker) choose(ctx context.Context, rd *Reader, t *topology, tried []
 			}
 		}
 	}
+
 	s := tr.chooseSlow(ctx, rd, t, tried)
 	if s == t.master {
 		tr.r.sessionReads.master.Add(1)

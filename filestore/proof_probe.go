@@ -57,6 +57,7 @@ func (p *Proof) probePeers(ctx context.Context, due []string) error {
 			return err
 		}
 	}
+
 	// A peer that does not find the first file, or reads other content, gets a second one under
 	// another key before it is judged. Its mount may have cached the folder just before the write.
 	var missing []string
@@ -75,6 +76,7 @@ func (p *Proof) probePeers(ctx context.Context, due []string) error {
 		defer p.removeProbe(ctx, second.key)
 		p.forEachPeer(missing, func(id string) { p.probeNewKey(ctx, id, second, true) })
 	}
+
 	p.forEachPeer(due, func(id string) { p.primeCache(ctx, id) })
 	if p.reused, err = p.writeProbe(ctx, p.reused.key); err != nil {
 		return err
@@ -91,6 +93,7 @@ func (p *Proof) probePeers(ctx context.Context, due []string) error {
 // is set.
 func (p *Proof) probeNewKey(ctx context.Context, id string, file probeFile, final bool) bool {
 	mismatch, err := p.requestRead(ctx, id, file)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	peer := p.peers[id]
@@ -103,15 +106,21 @@ func (p *Proof) probeNewKey(ctx context.Context, id string, file probeFile, fina
 	if mismatch && !peer.notShared {
 		p.cfg.Logger.Error("another member has another file store", "member", id, "err", err)
 	}
-	peer.lastProbe, peer.readsNewKeys = time.Now(), err == nil
+
+	peer.lastProbe = time.Now()
+	peer.readsNewKeys = err == nil
 	switch {
 	case err != nil && !mismatch:
 		peer.recordFailure(err)
 	case mismatch || peer.staleSince.IsZero(): // Only probeOverwrite can clear a stale cache.
-		peer.err, peer.notShared, peer.shared = err, mismatch, err == nil
+		peer.err = err
+		peer.notShared = mismatch
+		peer.shared = err == nil
 	}
+
 	peer.responded = peer.responded || err == nil || mismatch
-	if peer.failures++; err == nil {
+	peer.failures++
+	if err == nil {
 		peer.failures = 0
 	}
 	return !mismatch
@@ -121,7 +130,8 @@ func (p *Proof) probeNewKey(ctx context.Context, id string, file probeFile, fina
 // earlier evidence of different stores stands.
 func (peer *peerState) recordFailure(err error) {
 	if !peer.notShared {
-		peer.shared, peer.err = false, err
+		peer.shared = false
+		peer.err = err
 	}
 }
 
@@ -135,6 +145,7 @@ func (p *Proof) primeCache(ctx context.Context, id string) {
 	if skip {
 		return
 	}
+
 	if _, err := p.requestRead(ctx, id, p.reused); err == nil {
 		p.mu.Lock()
 		peer.primed = true
@@ -153,27 +164,35 @@ func (p *Proof) probeOverwrite(ctx context.Context, id string) {
 	if skip {
 		return
 	}
+
 	mismatch, err := p.requestRead(ctx, id, p.reused)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
 	case err == nil:
-		peer.staleSince, peer.primed = time.Time{}, true
-		peer.shared, peer.notShared, peer.err = true, false, nil
+		peer.staleSince = time.Time{}
+		peer.primed = true
+		peer.shared = true
+		peer.notShared = false
+		peer.err = nil
 	case !mismatch:
 		peer.recordFailure(err)
 	case peer.staleSince.IsZero():
-		peer.staleSince, peer.shared = p.reused.written, false
+		peer.staleSince = p.reused.written
+		peer.shared = false
 		peer.err = fmt.Errorf("filestore: member %s still reads content that this node has overwritten", id)
 	case time.Since(peer.staleSince) < p.timeouts.stale:
-		peer.shared, peer.notShared = false, false
+		peer.shared = false
+		peer.notShared = false
 		peer.err = fmt.Errorf("filestore: member %s still reads content that this node has overwritten", id)
 	default:
 		if !peer.notShared {
 			p.cfg.Logger.Error("another member reads old contents of the file store", "member", id)
 		}
-		peer.shared, peer.notShared = false, true
+		peer.shared = false
+		peer.notShared = true
 		peer.err = fmt.Errorf("%w: member %s reads content that was overwritten %s ago: its mount caches for too long", ErrNotShared, id, time.Since(peer.staleSince).Round(time.Second))
 	}
 }
@@ -186,6 +205,7 @@ func (p *Proof) sendVerdict(ctx context.Context, id string) {
 		p.mu.Unlock()
 		return
 	}
+
 	payload := []byte{verdictShared}
 	switch {
 	case peer.notShared:
@@ -197,6 +217,7 @@ func (p *Proof) sendVerdict(ctx context.Context, id string) {
 		return
 	}
 	p.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, p.timeouts.request)
 	defer cancel()
 	if _, err := p.cfg.Cluster.Request(ctx, id, verdictTopic, payload); err != nil {
@@ -204,7 +225,8 @@ func (p *Proof) sendVerdict(ctx context.Context, id string) {
 		defer p.mu.Unlock()
 		// Clearing shared makes the peer due again soon, which repeats the verdict.
 		if peer.shared {
-			peer.shared, peer.err = false, fmt.Errorf("filestore: cannot send the result to member %s: %w", id, err)
+			peer.shared = false
+			peer.err = fmt.Errorf("filestore: cannot send the result to member %s: %w", id, err)
 		}
 	}
 }
@@ -216,6 +238,7 @@ func (p *Proof) requestRead(ctx context.Context, id string, file probeFile) (mis
 	ctx, cancel := context.WithTimeout(ctx, p.timeouts.request)
 	defer cancel()
 	response, err := p.cfg.Cluster.Request(ctx, id, probeTopic, []byte(file.key))
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stats.Probes++
@@ -227,6 +250,7 @@ func (p *Proof) requestRead(ctx context.Context, id string, file probeFile) (mis
 		p.stats.Visible = time.Since(file.written)
 		return false, nil
 	}
+
 	p.stats.Failures++
 	if len(response) > 0 && response[0] == responseStorageFault {
 		return false, fmt.Errorf("filestore: member %s has a fault: %s", id, response[1:])

@@ -89,13 +89,16 @@ func (pb *publisher) prepare(topic string, data []byte, opts *PublishOptions) (h
 	if isClosed(pb.done) {
 		return home.Publish{}, ErrClosed
 	}
+
 	raw, err := pb.encode(topic, data, opts)
 	if err != nil {
 		return home.Publish{}, err
 	}
+
 	m := home.Publish{Topic: topic, ID: opts.ID, Data: slices.Clip(raw), Ephemeral: opts.Ephemeral}
 	if m.ID == "" {
-		m.ID, m.Generated = wire.Borrow(appendID(raw[len(raw):])), true
+		m.ID = wire.Borrow(appendID(raw[len(raw):]))
+		m.Generated = true
 	}
 	if !m.Ephemeral {
 		o := pb.cfg.optionsOf(topic)
@@ -148,6 +151,7 @@ func (pb *publisher) submit(ctx context.Context, m home.Publish, c *publishCall)
 		return err
 	}
 	pb.delivery.ThrottlePublisher(ctx, m.Topic)
+
 	s := pb.proto.shardOf(m.Topic)
 	for {
 		if ctx.Err() != nil { // The publishing connection may have been revoked during the wait.
@@ -156,6 +160,7 @@ func (pb *publisher) submit(ctx context.Context, m home.Publish, c *publishCall)
 			}
 			return fmt.Errorf("%w: %w", ErrUncertain, context.Cause(ctx))
 		}
+
 		windowOpen, err := pb.trySubmit(s, m, c)
 		if windowOpen == nil {
 			return err

@@ -96,6 +96,7 @@ func classify(d dialect.Dialect, tokens []string, in scope) (class Class) {
 		}
 		return tokens[i]
 	}
+
 	verb := at(0)
 	switch verb {
 	case "", "select", "with", "values", "table":
@@ -106,11 +107,14 @@ func classify(d dialect.Dialect, tokens []string, in scope) (class Class) {
 			return Write
 		}
 	}
+
 	for i, token := range tokens {
-		previous, next := at(i-1), at(i+1)
+		previous := at(i - 1)
+		next := at(i + 1)
 		name, quoted := strings.CutPrefix(token, `"`)
-		alias := previous == "as" || previous == "with" || previous == "recursive" ||
-			next == "(" && followsTable(tokens[:i])
+		tableAlias := next == "(" && followsTable(tokens[:i])
+		alias := previous == "as" || previous == "with" || previous == "recursive" || tableAlias
+
 		switch {
 		case quoted && previous == "&" && at(i-2) == "u": // a name in Unicode escapes
 			return Write
@@ -119,14 +123,18 @@ func classify(d dialect.Dialect, tokens []string, in scope) (class Class) {
 		case !quoted && !startsName(token[0]):
 		case in.inTx && name == "set_config" && next == "(" && isLocal(tokens[i+2:], in.args):
 		case next == "(" && !alias && hasEffect(name),
-			previous == "." && (name == "nextval" || at(i-2) == ")" && hasEffect(name)),
-			previous == "@" && (name == "last_insert_id" || name == "identity"),
+			previous == "." && name == "nextval",
+			previous == "." && at(i-2) == ")" && hasEffect(name),
+			previous == "@" && name == "last_insert_id",
+			previous == "@" && name == "identity",
 			previous != "." && startsWrite(token, next, at(i+2)):
 			return Write
 		case next == "(":
-			declared := in.declared[name] ||
-				previous == "." && in.declared[strings.TrimPrefix(at(i-2), `"`)+"."+name]
-			if !alias && !declared && (!builtin[name] || previous == "." && at(i-2) != "pg_catalog") {
+			declaredWithSchema := previous == "." && in.declared[strings.TrimPrefix(at(i-2), `"`)+"."+name]
+			declared := in.declared[name] || declaredWithSchema
+			inOtherSchema := previous == "." && at(i-2) != "pg_catalog"
+			isBuiltin := builtin[name] && !inOtherSchema
+			if !alias && !declared && !isBuiltin {
 				class = max(class, Doubtful)
 			}
 		case verb != "select" && verb != "show" && previous != "." && writeVerbs[token]:

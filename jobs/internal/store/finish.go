@@ -73,6 +73,7 @@ func (s Attempts) Complete(ctx context.Context, batch []Attempt) (stale, locked 
 		if int(n) == len(batch) {
 			continue
 		}
+
 		running, gone, err := s.attemptStates(ctx, batch)
 		if ids := jobsOf(running); err == nil && len(ids) > 0 && s.d == dialect.MySQL {
 			var skipped []int64
@@ -91,7 +92,9 @@ func (s Attempts) Complete(ctx context.Context, batch []Attempt) (stale, locked 
 		if err != nil {
 			return nil, nil, err
 		}
-		stale, locked = append(stale, gone...), append(locked, running...)
+
+		stale = append(stale, gone...)
+		locked = append(locked, running...)
 	}
 	return stale, locked, nil
 }
@@ -153,31 +156,46 @@ func (s Attempts) Finish(ctx context.Context, a Attempt, res Result) (string, er
 		ended     = `state={done}, done_us={now}, order_turn=NULL, outcome=?, error=?`
 	)
 	history := `, errors=` + s.concat(s.asText(`?`), s.asText(`{now}`), s.asText(`?`))
-	set, args, again := ended, []any{res.Outcome, res.Error}, false
+
+	set := ended
+	args := []any{res.Outcome, res.Error}
+	again := false
 	switch res.Outcome {
 	case OutRetryable:
-		set, again = later+`outcome='retryable', owner=NULL, error=?`+history, true
+		set = later + `outcome='retryable', owner=NULL, error=?` + history
+		again = true
 		args = []any{res.Delay.Microseconds(), res.Error, res.HistoryBefore, res.HistoryAfter}
 	case OutPending:
-		set, args, again = `state=`+stateBefore+`, held=`+holdBefore+`, `+uncounted, nil, true
+		set = `state=` + stateBefore + `, held=` + holdBefore + `, ` + uncounted
+		args = nil
+		again = true
 	case OutSnoozed:
-		set, args, again = later+uncounted, []any{res.Delay.Microseconds()}, true
+		set = later + uncounted
+		args = []any{res.Delay.Microseconds()}
+		again = true
 	case OutSucceeded:
-		set, args = succeeded+`, output=?`, []any{res.Output}
+		set = succeeded + `, output=?`
+		args = []any{res.Output}
 	case OutWarning:
-		set, args = set+`, output=?`, append(args, res.Output)
+		set += `, output=?`
+		args = append(args, res.Output)
 	case OutFailed, OutDiscarded:
-		set, args = set+history, append(args, res.HistoryBefore, res.HistoryAfter)
+		set += history
+		args = append(args, res.HistoryBefore, res.HistoryAfter)
 	}
-	where, fence := isAttempt, a.args()
+
+	where := isAttempt
+	fence := a.args()
 	completes := res.Outcome == OutSucceeded || res.Outcome == OutWarning
 	if again {
 		where += ` AND NOT ` + cancelRequested + ` AND NOT ` + s.isSuperseded()
 	} else if completes {
 		where, fence = s.isIntact(a)
 	}
+
+	failed := res.Outcome == OutFailed || res.Outcome == OutDiscarded
 	switch n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append(args, fence...)...); {
-	case n > 0 && (res.Outcome == OutFailed || res.Outcome == OutDiscarded):
+	case n > 0 && failed:
 		return res.Outcome, s.Events().reportFailures(ctx, []int64{a.ID}, ``)
 	case n > 0 || err != nil:
 		return res.Outcome, err

@@ -106,12 +106,17 @@ func (s Inserts) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 	if _, own := s.on.(beginner); !own {
 		return s.insert(ctx, j)
 	}
+
 	within := s.Once
 	if j.UniquePeriod > 0 || j.WhileWaiting || j.Batch != 0 || j.OpensBatch {
 		within = s.inTxAcrossSwitchover
 	}
+
 	for {
-		err = within(ctx, func(tx *Store) (err error) { id, err = tx.Inserts().insert(ctx, j); return err })
+		err = within(ctx, func(tx *Store) (err error) {
+			id, err = tx.Inserts().insert(ctx, j)
+			return err
+		})
 		if !s.deadlock(err) {
 			return id, err
 		}

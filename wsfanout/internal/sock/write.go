@@ -42,12 +42,18 @@ func (s *Socket) retryWrite(h *shard, now time.Time) {
 // flushAndUnlock tries once to write the whole queue. The caller holds s.mu, which is released
 // during the write and on return.
 func (s *Socket) flushAndUnlock(h *shard) {
-	frames, off := s.pending, s.written
-	s.pending, s.written = h.getList(), 0
-	s.inFlight, s.dropped, s.urgent = true, false, false
+	frames := s.pending
+	off := s.written
+	s.pending = h.getList()
+	s.written = 0
+	s.inFlight = true
+	s.dropped = false
+	s.urgent = false
 	s.mu.Unlock()
+
 	b := h.join(frames, off)
 	n, err := s.raw.TryWrite(b)
+
 	s.mu.Lock()
 	defer s.unlockAndNotify()
 	s.inFlight = false
@@ -58,7 +64,8 @@ func (s *Socket) flushAndUnlock(h *shard) {
 		s.failLocked(h)
 	case n == len(b):
 		h.putList(frames)
-		s.backoffLevel, s.blockedSince = 0, time.Time{}
+		s.backoffLevel = 0
+		s.blockedSince = time.Time{}
 		s.rescheduleLocked(h)
 	default:
 		s.backOffLocked(h, frames, off+n, n > 0)
@@ -69,23 +76,28 @@ func (s *Socket) flushAndUnlock(h *shard) {
 // a retry. The backoff doubles unless the write made progress.
 func (s *Socket) backOffLocked(h *shard, frames []*Frame, n int, progress bool) {
 	if later := s.pending; len(later) == 0 && !s.dropped && s.state == lagging && !progress {
-		s.pending, s.written = frames, n // nothing has changed, so keep the same slice
+		s.pending = frames // nothing has changed, so keep the same slice
+		s.written = n
 		h.putList(later)
 	} else {
 		s.requeueLocked(frames, n)
 		h.putList(frames)
 		h.putList(later)
 	}
+
 	if len(s.pending) == 0 {
 		s.rescheduleLocked(h)
 		return
 	}
+
 	if progress || s.state != lagging {
-		s.backoffLevel, s.blockedSince = 0, time.Now()
+		s.backoffLevel = 0
+		s.blockedSince = time.Now()
 	} else if s.backoffLevel < backoffLevels-1 {
 		s.backoffLevel++
 	}
-	s.state, s.stalled = lagging, true
+	s.state = lagging
+	s.stalled = true
 	h.scheduleRetry(s)
 }
 
@@ -98,6 +110,7 @@ func (s *Socket) requeueLocked(frames []*Frame, n int) {
 		n -= len(frames[i].b)
 		i++
 	}
+
 	rest := frames[i:]
 	s.written = n
 	if s.dropped {
@@ -110,6 +123,7 @@ func (s *Socket) requeueLocked(frames []*Frame, n int) {
 		}
 		rest = rest[:keep]
 	}
+
 	all := make([]*Frame, 0, len(rest)+len(s.pending))
 	s.pending = append(append(all, rest...), s.pending...)
 }
@@ -125,10 +139,12 @@ func (s *Socket) rescheduleLocked(h *shard) {
 		s.scheduleLocked(l)
 		return
 	}
+
 	if h != nil {
 		h.putList(s.pending)
 	}
-	s.pending, s.state = nil, idle
+	s.pending = nil
+	s.state = idle
 }
 
 // failLocked discards the queue and closes the connection after a write has failed or timed out.
@@ -150,12 +166,17 @@ func (s *Socket) writeBlocking() {
 			s.unlockAndNotify()
 			return
 		}
+
 		buf = buf[:0]
 		i := 0
-		for ; i < len(s.pending) && (i == 0 || len(buf)+len(s.pending[i].b) <= maxBlockingWrite); i++ {
+		for ; i < len(s.pending); i++ {
+			if i > 0 && len(buf)+len(s.pending[i].b) > maxBlockingWrite {
+				break
+			}
 			buf = append(buf, s.pending[i].b...)
 		}
-		s.pending, s.blockedSince = slices.Delete(s.pending, 0, i), time.Now()
+		s.pending = slices.Delete(s.pending, 0, i)
+		s.blockedSince = time.Now()
 		s.mu.Unlock()
 
 		s.nc.SetWriteDeadline(time.Now().Add(s.pool.cfg.WriteTimeout))
@@ -163,6 +184,7 @@ func (s *Socket) writeBlocking() {
 		if err == nil {
 			err = s.nc.SetWriteDeadline(time.Time{})
 		}
+
 		s.mu.Lock()
 		s.wroteLocked(len(buf))
 		if err != nil {

@@ -54,7 +54,7 @@ var mutations = []struct {
 			"if l := p.leader; l != nil { for _, f := range l.delayed { f() }; l.delayed = nil }; if p.fetch != nil ||"},
 	}},
 	{"window goes with the copy", "storm", 3, mutant.Patch{ // R12, R13
-		{"leader.go", "c.rememberID(l, m, now)\n\tp.noteAppend(l, m.Record, &c.used)\n\tack", "p.noteAppend(l, m.Record, &c.used); ack"},
+		{"leader.go", "c.rememberID(l, m, now)\n\tp.noteAppend(l, m.Record, &c.used)\n\n\tack", "p.noteAppend(l, m.Record, &c.used); ack"},
 		{"proposal.go", "p.snapshot(from, nil)", "p.snapshot(from, nil); resp.Copy.IDs, resp.Copy.Sessions = wire.IDList{}, nil"},
 		{"takeover.go", "copied.Token = false", "copied.Token, copied.IDs, copied.Sessions = false, wire.IDList{}, nil"},
 	}},
@@ -132,7 +132,7 @@ var mutations = []struct {
 		{"leader.go", "n := p.node; !n.isMember(x.node) || n.slowPeers[x.node]", "false"},
 	}},
 	{"publishes of one origin keep their order", "lossybursts", 16, mutant.Patch{ // R26
-		{"leader.go", "inOrder(from, m) ||", "inOrder(from, m) && false ||"},
+		{"leader.go", "inOrder(from, m) {", "inOrder(from, m) && false {"},
 	}},
 	{"gap record of an unverified epoch", "13-stale-copy", 0, mutant.Patch{ // R6
 		{"takeover.go", "if !verified {", "if false {"},

@@ -38,7 +38,8 @@ func serveSocket(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 		if e.Gap == "" {
 			limited, cancel := context.WithTimeout(ctx, 30*time.Second)
 			err = errors.Join(conn.Write(limited, websocket.MessageText, e.Data), conn.Ping(limited))
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				return
 			}
 		}
@@ -104,14 +105,19 @@ func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsf
 		return
 	}
 	defer sub.Close()
-	messages, reload := []json.RawMessage{}, false
+
+	messages := []json.RawMessage{}
+	reload := false
 	// The first request returns at once, so that the client has a cursor to resume from.
 	for wait := 25 * time.Second; opts.Cursor != "" && len(messages) < 100; wait = 10 * time.Millisecond {
 		ctx, cancel := context.WithTimeout(r.Context(), wait)
 		e, err := sub.Next(ctx)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			break
-		} else if e.Gap == "" {
+		}
+
+		if e.Gap == "" {
 			messages = append(messages, e.Data)
 		} else if !e.Filled {
 			reload = true

@@ -99,14 +99,18 @@ func (t table) pending(ctx context.Context, l listing) (rows []row, partial bool
 	return rows, false, err
 }
 
-// scanBulk is scan for a query that may return much data. It ends in LIMIT or ORDER BY. Unless a
-// query has an argument, lib/pq receives bytes in hexadecimal.
+// scanBulk is scan for a query that may return much data. Unless a query has an argument, lib/pq
+// receives bytes in hexadecimal.
 func (t table) scanBulk(ctx context.Context, q string) ([]row, error) {
 	if t.dialect == dialect.Postgres {
-		return t.scan(ctx, q+` OFFSET ?`, 0)
+		return t.scan(ctx, withArgument(q), 0)
 	}
 	return t.scan(ctx, q)
 }
+
+// withArgument gives a query of PostgreSQL an integer parameter that cannot change its plan. As an
+// OFFSET, it would make a prepared statement sort the whole backlog for each batch.
+func withArgument(q string) string { return `WITH unused AS (SELECT CAST(? AS integer)) ` + q }
 
 // topicsQuery selects the topics that have pending rows, in order from a name on. It reads one
 // index entry for each.

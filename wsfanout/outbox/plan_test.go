@@ -117,6 +117,27 @@ func TestImportIsNotSortedWithoutStatistics(t *testing.T) {
 	}
 }
 
+// pgx prepares its statements, and the server may then plan them without their arguments. The plan
+// depends on the table's size, so the backlog grows in steps.
+func TestPreparedListDoesNotSortAnImport(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Database(t))
+	defer db.Close()
+	tb, err := openTable(t.Context(), db)
+	require.NoError(t, err)
+	require.NoError(t, tb.upgrade(t.Context(), time.Minute))
+	db.SetMaxOpenConns(1)
+	db.MustExec(`ALTER TABLE nines_outbox SET (autovacuum_enabled=false); SET plan_cache_mode=force_generic_plan`)
+
+	list := db.Rebind(withArgument(tb.pendingQuery(listing{topics: []string{"bulk"}, quota: batchSize})))
+	for range 4 {
+		db.MustExec(`INSERT INTO nines_outbox (topic, message_id, data)
+			SELECT 'bulk', 'm', convert_to(repeat('x',1500),'UTF8') FROM generate_series(1,4000)`)
+		db.MustExec(`DEALLOCATE ALL; PREPARE list AS ` + list)
+		assert.Less(t, work(t, db, `EXECUTE list(0)`), 4*batchSize)
+	}
+}
+
 func TestUpgradeGivesWayToALongTransaction(t *testing.T) {
 	t.Parallel()
 	db := sqlx.MustOpen(lab.Database(t))

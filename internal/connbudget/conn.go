@@ -141,7 +141,7 @@ func (c *Conn) abort(k *call) {
 	k.cancel()
 	c.turn.endAfterAbort()
 	if c.socket != nil {
-		time.AfterFunc(severAfter, func() { _ = c.socket.Close() })
+		sever(c.socket)
 	}
 }
 

@@ -20,6 +20,9 @@ type Pool struct {
 	Part any
 	// Kind may divide the part's statements. Late ones hold back the retries of only their own kind.
 	Kind string
+	// LibPQ says that the driver is lib/pq. ExecContext and Query then use Checkout for the statements
+	// of the program, unless DB is Wrapped.
+	LibPQ bool
 
 	budget *budget // that of a Share, since a DB that cannot be compared has no lasting Key
 }
@@ -49,7 +52,12 @@ func (p Pool) Governs(ctx context.Context) bool {
 // ExecContext runs a statement.
 func (p Pool) ExecContext(ctx context.Context, query string, args ...any) (res sql.Result, err error) {
 	if !p.Governs(ctx) {
-		return p.DB.(Querier).ExecContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
+		release, err := p.sendForProgram(ctx, func(on Querier) (err error) {
+			res, err = on.ExecContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
+			return err
+		})
+		release()
+		return res, err
 	}
 
 	if !HasTask(ctx) {

@@ -29,12 +29,30 @@ func Query(ctx context.Context, q Querier, query string, args []any, scan func(*
 		if q.Governs(ctx) {
 			return q.single(ctx, func(c *Conn, on Querier) error { return c.query(ctx, on, query, args, scan) })
 		}
+		return q.queryForProgram(ctx, query, args, scan)
 	}
 
 	rows, err := q.QueryContext(ctx, query, args...)
 	if err != nil {
 		return err
 	}
+	return scanAll(rows, scan)
+}
+
+func (p Pool) queryForProgram(ctx context.Context, query string, args []any, scan func(*sql.Rows) error) error {
+	var rows *sql.Rows
+	release, err := p.sendForProgram(ctx, func(on Querier) (err error) {
+		rows, err = on.QueryContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
+		return err
+	})
+	defer release()
+	if err != nil {
+		return err
+	}
+	return scanAll(rows, scan)
+}
+
+func scanAll(rows *sql.Rows, scan func(*sql.Rows) error) error {
 	defer rows.Close()
 	for rows.Next() {
 		if err := scan(rows); err != nil {

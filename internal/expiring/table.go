@@ -42,6 +42,7 @@ type Table struct {
 	name       string
 	master     pool
 	routed     bool // master belongs to a dbrouter
+	libPQ      bool // master uses lib/pq, without a dbrouter
 	background pool // nil unless the program has a second pool
 }
 
@@ -77,8 +78,8 @@ type onMaster struct {
 
 func (m onMaster) DriverName() string { return string(m.dialect) }
 
-// inspect recognizes MariaDB and dbrouter. A router's handle may send reads to a replica, however
-// the application has wrapped it, so it is replaced by the handle of the master.
+// inspect recognizes MariaDB, lib/pq and dbrouter. A router's handle may send reads to a replica,
+// however the application has wrapped it, so it is replaced by the handle of the master.
 func (t *Table) inspect(ctx context.Context) error {
 	_, t.routed = t.master.(serving.RoutedMaster)
 	conn, err := t.master.Conn(ctx)
@@ -86,6 +87,8 @@ func (t *Table) inspect(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
+
+	t.libPQ = connbudget.IsLibPQ(conn)
 	err = conn.Raw(func(c any) error {
 		if router, ok := c.(serving.RoutedConn); ok {
 			t.master, t.routed = router.MasterDB(), true
@@ -121,7 +124,7 @@ const conflictTimeout = 10 * time.Second
 func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 	var first time.Time
 	for n := 0; ; n++ {
-		err := fn(connbudget.Pool{DB: t.poolFor(ctx), Dialect: t.Dialect, Part: t.name})
+		err := fn(connbudget.Pool{DB: t.poolFor(ctx), Dialect: t.Dialect, Part: t.name, LibPQ: t.libPQ})
 		if err == nil || !t.Conflict(err) {
 			return err
 		}
@@ -140,11 +143,12 @@ func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 // Transact is like Retry, but runs fn in a transaction, which it commits if fn returns nil.
 func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 	return t.Retry(ctx, func(Querier) error {
-		conn, err := t.poolFor(ctx).Conn(ctx)
+		conn, release, err := connbudget.Checkout(ctx, t.poolFor(ctx))
 		if err != nil {
 			return err
 		}
-		defer conn.Close()
+		defer release()
+
 		tx, err := conn.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -185,11 +189,13 @@ func (t *Table) Decide(ctx context.Context, fn func(Querier) (bool, error)) (won
 		}
 		for range maxDeadConns {
 			var conn *sql.Conn
-			if conn, err = t.poolFor(ctx).Conn(ctx); err != nil {
+			var release func()
+			if conn, release, err = connbudget.Checkout(ctx, t.poolFor(ctx)); err != nil {
 				break
 			}
+
 			won, err = fn(conn)
-			_ = conn.Close()
+			release()
 			if !errors.Is(err, driver.ErrBadConn) {
 				break
 			}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -112,8 +113,29 @@ func (a *arbiter) LinksStalled() (time.Duration, error) {
 	if a.sql == nil || !a.sql.cfg.Only || len(a.roster.alive()) < 2 {
 		return 0, nil
 	}
-	s := a.sql.state()
-	return s.Stalled, s.Err
+	if s := a.sql.state(); s.Stalled > 0 {
+		return s.Stalled, s.Err
+	}
+	return a.longestSilence()
+}
+
+// longestSilence returns how long a member of the view has lacked its link. After a shared outage,
+// messages wait for the last node that regains the database.
+func (a *arbiter) longestSilence() (longest time.Duration, err error) {
+	a.roster.mu.Lock()
+	defer a.roster.mu.Unlock()
+
+	for id, e := range a.roster.table.All() {
+		lostLink := !e.Linked && !e.LinkChanged.IsZero() && e.Info != nil
+		if !e.InView || id == a.roster.id || !lostLink {
+			continue
+		}
+		if silence := time.Since(e.LinkChanged); silence > longest {
+			longest = silence
+			err = fmt.Errorf("%s is still silent", cmp.Or(e.Info.Name, id))
+		}
+	}
+	return longest, err
 }
 
 // Slack returns the most that a slow database adds to the failure timeout of a member of the view.

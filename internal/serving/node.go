@@ -47,7 +47,8 @@ type Arbiter interface {
 	Slack() time.Duration
 
 	// LinksStalled returns how long the links have been unable to use the database, and the last error
-	// if there is one. It returns 0 unless the node has peers and no other path to them.
+	// if there is one. That includes the wait for a peer that has not regained the database yet. It
+	// returns 0 unless the node has peers and no other path to them.
 	LinksStalled() (time.Duration, error)
 
 	// Outclassed reports whether the node's failing checks make it unready.

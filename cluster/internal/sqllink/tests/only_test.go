@@ -12,6 +12,8 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/internal/sqllink"
 	"github.com/nines-go/nines/cluster/pqlisten"
+	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -99,6 +101,29 @@ func TestSharedOutageFailsNoMember(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLinksStayStalledUntilThePeersAreBackFromAnOutage(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		nodes := g.start("a", "b")
+		a, b := nodes[0], nodes[1]
+		a.db.down.Store(true)
+		b.db.down.Store(true)
+		time.Sleep(20 * time.Second)
+
+		a.db.down.Store(false)
+		time.Sleep(2 * time.Second)
+		require.Len(g.t, a.Alive(), 2)
+		stalled, err := serving.Of(a.Node).LinksStalled()
+		require.Greater(g.t, stalled, health.StallAfter)
+		require.ErrorContains(g.t, err, "b is still silent")
+
+		b.db.down.Store(false)
+		g.await(true, nodes...)
+		stalled, _ = serving.Of(a.Node).LinksStalled()
+		require.Zero(g.t, stalled)
+	})
 }
 
 func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {

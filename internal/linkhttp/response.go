@@ -86,11 +86,27 @@ func (x *exchange) readFirst(res *http.Response, notes headerNotes) ([]byte, err
 		body, err := io.ReadAll(res.Body)
 		return body, cmp.Or(err, io.EOF)
 	case notes.autoType != "":
-		first := make([]byte, x.sniffedLen(res))
-		n, err := res.Body.Read(first)
-		return first[:n], err
+		return readSniffed(res.Body, x.sniffedLen(res), notes.autoType)
 	}
 	return nil, nil
+}
+
+// readSniffed reads up to limit bytes. A buffer can end within the signature of autoType, and the
+// rest is then sure to follow. Without it, completeHeader would set text/html ahead of middleware
+// that supplies a harmless default.
+func readSniffed(body io.Reader, limit int, autoType string) ([]byte, error) {
+	hasSignature := autoType != "text/plain; charset=utf-8" && autoType != "application/octet-stream"
+
+	first := make([]byte, 0, limit)
+	for {
+		n, err := body.Read(first[len(first):limit])
+		first = first[:len(first)+n]
+
+		isSplit := hasSignature && len(first) < limit && http.DetectContentType(first) != autoType
+		if err != nil || !isSplit {
+			return first, err
+		}
+	}
 }
 
 // sniffedLen returns at most how many bytes the peer has detected the type from. The first chunk of

@@ -103,6 +103,10 @@ func (s Sender) bridgesHTTP2(r *http.Request) bool { return s.extended && r.Prot
 func (s Sender) Begin(w http.ResponseWriter, r *http.Request, status int) {
 	if s.bridgesHTTP2(r) && r.Method != http.MethodHead && moveHeader(w.Header(), "Content-Length", lengthHeader) {
 		defer moveHeader(w.Header(), lengthHeader, "Content-Length")
+		if changes, ok := w.(*changeWriter); ok {
+			changes.begin(status) // The sender's middleware can still add a type to an implicit status.
+			return
+		}
 		status = cmp.Or(status, http.StatusOK)
 	}
 	if status != 0 {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"mime/multipart"
 	"net/http"
+	"strconv"
 	"strings"
 	"testing/iotest"
 	"time"
@@ -74,6 +75,13 @@ var kinds = map[string]kind{
 	"default-type":    {outer: withDefaultType, handler: writes(markup), want: "[text/plain]"},
 	"simple-gzip":     {header: uncompressed, outer: withSimpleGzip, handler: writes(markup), want: markup},
 
+	// The relay's first read ends with 4 KiB, in the spaces before the markup.
+	"default-type-split": {header: uncompressed, outer: withDefaultType, want: "[text/plain]", handler: func(w http.ResponseWriter, _ *http.Request) {
+		text := strings.Repeat(" ", 500) + markup
+		w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+		w.Header().Set("Link", strings.Repeat("a", 3600))
+		io.WriteString(w, text)
+	}},
 	"header-first": {flushes: true, header: uncompressed, want: markup, handler: func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 		http.NewResponseController(w).Flush()

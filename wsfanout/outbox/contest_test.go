@@ -137,3 +137,24 @@ func TestSlowCountsAreLeftToTheOldestMember(t *testing.T) {
 		})
 	}
 }
+
+func TestIDsOfAnImportAreCountedByTheOldestMember(t *testing.T) {
+	for _, covered := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			const rows = 10_001
+			db := sqlite(t)
+			n := plain(t, db)
+			db.MustExec(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<?)
+				INSERT INTO nines_outbox (topic, message_id, created_at, sent_at) SELECT X'61', X'61', 1, 1<<62 FROM n`, rows)
+			if covered {
+				n.Cover()
+			}
+			n.run()
+
+			time.Sleep(time.Minute)
+			require.Equal(t, !covered, n.Watermark() == rows)
+			time.Sleep(2 * time.Minute)
+			require.EqualValues(t, rows, n.Watermark(), "no open transaction is expected any more")
+		})
+	}
+}

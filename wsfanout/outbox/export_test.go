@@ -11,10 +11,13 @@ type coveredDuty struct{ duty.Unshared }
 
 func (coveredDuty) Covered(string) bool { return true }
 
+// Cover makes the outbox behave as if an older member polled. It must precede Run.
+func (o *Outbox) Cover() { o.duty = coveredDuty{} }
+
 // MeasureUntil measures the backlog until ctx ends.
 func (o *Outbox) MeasureUntil(ctx context.Context, covered bool) {
 	if covered {
-		o.duty = coveredDuty{}
+		o.Cover()
 	}
 	o.measureLoop(ctx)
 }

@@ -138,6 +138,37 @@ func TestPreparedListDoesNotSortAnImport(t *testing.T) {
 	}
 }
 
+// A scan is the best plan for a small table, and pgx keeps it until the table is analyzed again.
+func TestPlanOfASmallTableEndsWithAnImport(t *testing.T) {
+	t.Parallel()
+	_, dsn := lab.Database(t)
+	db := sqlx.NewDb(sqlx.MustOpen("pgx", dsn).DB, "postgres")
+	defer db.Close()
+	tb, err := openTable(t.Context(), db)
+	require.NoError(t, err)
+	db.SetMaxOpenConns(1)
+
+	w := watermark{table: tb}
+	poll := func() {
+		require.NoError(t, w.guard(t.Context(), timing.Timeout, maxCounted, func() error {
+			_, _, err := tb.pending(t.Context(), listing{})
+			return err
+		}))
+	}
+	const insert = `INSERT INTO nines_outbox (topic, message_id, created_at, sent_at)
+		SELECT 'bulk', 'm', 1, %d FROM generate_series(1,%d)`
+	db.MustExec(`ALTER TABLE nines_outbox SET (autovacuum_enabled=false)`)
+	db.MustExec(fmt.Sprintf(insert, 1, 50) + `; ANALYZE nines_outbox`)
+	poll()
+	db.MustExec(fmt.Sprintf(insert, 0, replanRows))
+	poll()
+
+	var list string
+	require.NoError(t, db.Get(&list, `SELECT name FROM pg_prepared_statements
+		WHERE statement LIKE 'SELECT id, created_at%' ORDER BY prepare_time DESC LIMIT 1`))
+	assert.Less(t, work(t, db, `EXECUTE `+list), 4*batchSize)
+}
+
 func TestUpgradeGivesWayToALongTransaction(t *testing.T) {
 	t.Parallel()
 	db := sqlx.MustOpen(lab.Database(t))

@@ -100,9 +100,14 @@ func every(ctx context.Context, interval time.Duration, fn func(context.Context)
 // poll relays the messages of all processes.
 func (o *Outbox) poll(ctx context.Context) {
 	for ctx.Err() == nil {
+		countable := int64(maxCounted)
+		if o.duty.Covered("") {
+			countable = maxCountedIfCovered
+		}
+
 		pass := newPass(o, nil)
 		pass.yields = true
-		err := o.watermark.guard(ctx, o.timeouts.step, func() error { return pass.run(ctx) })
+		err := o.watermark.guard(ctx, o.timeouts.step, countable, func() error { return pass.run(ctx) })
 		err = errors.Join(err, o.record(ctx))
 		o.report(ctx, &o.relayErr, "outbox cannot relay messages; they stay in the table", err)
 		o.rest(ctx, err == nil)

@@ -93,6 +93,8 @@ type table struct {
 	// current is set once the table is known to have all migrations. Until then, statements use
 	// only what the first one creates.
 	current *atomic.Bool
+	// highestID is the highest ID that a poll has seen.
+	highestID *atomic.Int64
 }
 
 func openTable(ctx context.Context, db DB) (table, error) {
@@ -100,7 +102,7 @@ func openTable(ctx context.Context, db DB) (table, error) {
 	if err != nil {
 		return table{}, err
 	}
-	t := table{db: db, dialect: d, byID: "nines_outbox", current: new(atomic.Bool)}
+	t := table{db: db, dialect: d, byID: "nines_outbox", current: new(atomic.Bool), highestID: new(atomic.Int64)}
 	switch d {
 	case dialect.Postgres:
 		t.now = `(extract(epoch from statement_timestamp())*1000000)::bigint`
@@ -126,11 +128,23 @@ func (t table) withConn(ctx context.Context, kind string, fn func(*connbudget.Co
 	return connbudget.Pool{DB: t.db, Dialect: t.dialect, Part: "outbox", Kind: kind}.Do(ctx, fn)
 }
 
+// replanRows is the number of new rows after which PostgreSQL plans the queries again.
+const replanRows = 10_000
+
+// forSize changes the text of a query as the table grows. pgx prepares each text, and the server
+// would go on scanning a table that was small until it has analyzed the import.
+func (t table) forSize(q string) string {
+	if t.dialect != dialect.Postgres {
+		return q
+	}
+	return fmt.Sprintf(`%s /* %d */`, q, t.highestID.Load()/replanRows)
+}
+
 // query calls scan for each row until it returns false or an error.
 func (t table) query(ctx context.Context, q string, args []any, scan func(*sql.Rows) (bool, error)) error {
 	return t.withConn(ctx, "read", func(conn *connbudget.Conn) error {
 		more := true
-		return connbudget.Query(ctx, conn, t.dialect.Rebind(q), args, func(rows *sql.Rows) (err error) {
+		return connbudget.Query(ctx, conn, t.dialect.Rebind(t.forSize(q)), args, func(rows *sql.Rows) (err error) {
 			if more {
 				more, err = scan(rows)
 			}

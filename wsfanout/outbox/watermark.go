@@ -15,6 +15,9 @@ const (
 	rescanInterval = 10 * time.Second
 	// maxCounted bounds the rows that are counted to find missing IDs.
 	maxCounted = 100_000
+	// maxCountedIfCovered is that bound while an older member polls. Every node would otherwise
+	// read all rows of an import, only to spare its rare polls for holeAge.
+	maxCountedIfCovered = 10_000
 )
 
 // A watermark is an ID up to which no row is pending. While no row is above it, a poll need not
@@ -33,8 +36,9 @@ type watermark struct {
 	scanned time.Time // when level was confirmed
 }
 
-// guard calls pass unless the table is known to have no pending row.
-func (w *watermark) guard(ctx context.Context, timeout time.Duration, pass func() error) error {
+// guard calls pass unless the table is known to have no pending row. It counts at most countable
+// rows to find that out.
+func (w *watermark) guard(ctx context.Context, timeout time.Duration, countable int64, pass func() error) error {
 	get := func(query string) (n int64, err error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -50,9 +54,10 @@ func (w *watermark) guard(ctx context.Context, timeout time.Duration, pass func(
 		w.last, w.final, w.scanned = 0, 0, time.Time{}
 	case last > w.last:
 		w.last, w.since, w.counted = last, time.Now(), false
+		w.table.highestID.Store(last)
 	case time.Since(w.since) > holeAge:
 		w.final = last
-	case !w.counted && last > w.final && last-w.final <= maxCounted:
+	case !w.counted && last > w.final && last-w.final <= countable:
 		w.counted = true
 		n, _ := get(fmt.Sprintf(`SELECT COUNT(*) FROM nines_outbox WHERE id>%d AND id<=%d`, w.final, last))
 		if n == last-w.final {

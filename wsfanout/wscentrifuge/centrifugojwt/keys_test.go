@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/wsfanout"
@@ -79,6 +80,27 @@ func TestExpiredTokenOfARetiredKey(t *testing.T) {
 
 	s := newServer(t, centrifugojwt.Config{Secret: nextSecret})
 	s.refuses(s.connect(sign(claims{"exp": 1})))
+}
+
+// Anyone can make such a token, so it must only cause the client to fetch another.
+func TestUnverifiedExpiredTokenOpensNoConnection(t *testing.T) {
+	cfg := wsfanout.Config{OnConnect: func(_ context.Context, conn *wsfanout.Conn) error {
+		assert.Equal(t, "ann", conn.Identity().User)
+		return nil
+	}}
+	require.NoError(t, must(centrifugojwt.New(finds(nil, secret))).Configure(&cfg))
+
+	var fetched atomic.Int64
+	wsfanouttest.ListenWith(t, client.Config{
+		URLs: []string{wsfanouttest.Start(t, cfg).URL}, Topics: []string{"room"},
+		Token: func(context.Context) (string, error) {
+			if fetched.Add(1) == 1 {
+				return signWith(nextSecret, "", claims{"sub": "eve", "exp": 1, "expire_at": 0}), nil
+			}
+			return sign(claims{"sub": "ann"}), nil
+		},
+	})
+	require.Greater(t, fetched.Load(), int64(1))
 }
 
 func TestLogNamesEachCauseAtABoundedRate(t *testing.T) {

@@ -67,6 +67,12 @@ const (
 	// read-only, if its data source has one host and DNS shows no change.
 	redialInterval = 250 * time.Millisecond
 
+	// A frozen server's kernel queues each login that a probe gives up, and the server must work
+	// through those before it serves a new one. The time between the probes of a silent candidate
+	// therefore grows with the search, to a part of its length and at most maxSilentInterval.
+	silentIntervalDivisor = 8
+	maxSilentInterval     = 2 * time.Second
+
 	// maxPoolerRedials bounds the additional connections that discovery opens while a pooler does
 	// not respond. A pooler leaves a query in its queue if it arrived before the pooler found its
 	// server dead, but rejects later ones at once.
@@ -151,6 +157,20 @@ func (cand *candidate) record(c claim, err error) {
 	if cand.timeouts != 1 {
 		cand.asOf = cand.probeStart
 	}
+}
+
+// ready reports whether the candidate may be probed again in a search that began at since. Behind a
+// pooler, the gate already keeps probes from piling up.
+func (cand *candidate) ready(since time.Time) bool {
+	if cand.probing {
+		return false
+	}
+	if cand.timeouts < cand.pool.maxTimeouts() || cand.pool.pooler {
+		return true
+	}
+
+	interval := min(time.Since(since)/silentIntervalDivisor, maxSilentInterval)
+	return time.Since(cand.probeStart) >= interval
 }
 
 // candidateResult is the outcome of one probe of a candidate.
@@ -244,7 +264,7 @@ func (r *Router) discoverMaster(d *discovery) {
 				return // Close, Reconfigure or Recycle came first
 			}
 			for _, cand := range append([]*candidate{current}, others...) {
-				if !cand.probing {
+				if cand.ready(d.since) {
 					start(cand)
 				}
 			}
@@ -252,7 +272,9 @@ func (r *Router) discoverMaster(d *discovery) {
 				poolerRedials++
 				redialed = &candidate{pool: redialed.pool, redial: true}
 			}
-			if !redialed.probing && (dns.multiHost || current.writable || redialed.probed && redialed.err != nil || time.Since(redialed.probeStart) > redialInterval) {
+			failed := redialed.probed && redialed.err != nil
+			due := dns.multiHost || current.writable || failed || time.Since(redialed.probeStart) > redialInterval
+			if due && redialed.ready(d.since) {
 				start(redialed)
 			}
 			interval := discoveryInterval

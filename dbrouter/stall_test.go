@@ -132,3 +132,43 @@ func TestProbesFindTheSuccessorOfALostPooler(t *testing.T) {
 		})
 	}
 }
+
+// A movingName leads to one server at a time, and counts the logins that it passes on.
+type movingName struct {
+	driver.Connector
+	successor driver.Connector
+	moved     atomic.Bool
+	logins    atomic.Int64
+}
+
+func (n *movingName) Connect(ctx context.Context) (driver.Conn, error) {
+	n.logins.Add(1)
+	if n.moved.Load() {
+		return n.successor.Connect(ctx)
+	}
+	return n.Connector.Connect(ctx)
+}
+
+// A frozen server's kernel queues the logins that were given up, and the server must work through
+// them all before it can serve a new one.
+func TestProbesLeaveFewLoginsWithAFrozenMaster(t *testing.T) {
+	name := new(movingName)
+	configure := func(cfg *dbrouter.Config) {
+		name.Connector = must(cfg.Connector(cfg.DataSource))
+		name.successor = must(cfg.Connector(cfg.DataSourceReplicas[0]))
+		cfg.Connector = func(string) (driver.Connector, error) { return name, nil }
+		cfg.DataSourceReplicas = nil
+	}
+	fake(t, 1, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		generation := r.Master().Generation()
+		name.logins.Store(0)
+		c.Server(0).Hang()
+		time.Sleep(2 * time.Minute)
+		require.LessOrEqual(t, name.logins.Load(), int64(180), "more than three logins in two seconds")
+
+		c.Server(1).Promote()
+		name.moved.Store(true)
+		time.Sleep(3 * time.Second)
+		require.Greater(t, r.Master().Generation(), generation)
+	})
+}

@@ -76,7 +76,8 @@ var situations = []situation{
 	{"replaced proxy, MariaDB", fails, replacedProxy(onMariaDB), commitOf(insertRow)},
 	{"replaced proxy, MySQL", fails, replacedProxy(onMySQL), commitOf(insertRow)},
 	{"replaced proxy, stored function", fails, replacedProxy(onPostgres), inTx("SELECT lift()", insertRow)},
-	{"replaced proxy, upload", fails, replacedProxy(onPostgres), uploadOf(64 << 10)},
+	{"replaced proxy, upload", fails, replacedProxy(onPostgres), uploadOf(textOf(64 << 10))},
+	{"replaced proxy, assumed role", fails, replacedProxy(assumedRole), inTx(insertRow)},
 	{"replaced proxy, beside a report", fails, replacedProxy(withReport(onPostgres)), inTx(insertRow)},
 	{"replaced proxy, pooler beside a report", fails, replacedProxy(withReport(onPooler)), commitOf(insertRow)},
 
@@ -92,13 +93,15 @@ var situations = []situation{
 	{"deferred constraint", finishes, onPostgres, commitOf("INSERT INTO slow VALUES (1)")},
 	{"deferred constraint, hidden activity", finishes, hidden, commitOf("INSERT INTO slow VALUES (1)")},
 	{"deferred constraint, untracked activity", finishes, untracked, commitOf("INSERT INTO slow VALUES (1)")},
+	{"deferred constraint, assumed role", finishes, assumedRole, commitOf("INSERT INTO slow VALUES (1)")},
 	{"global read lock", finishes, globalReadLock, commitOf(insertRow)},
 	{"stored function", finishes, onPostgres, inTx("SELECT lift()", longSleep)},
 	{"another user's view, MySQL", finishes, foreignCode(lab.MySQL8Cluster),
 		inTx("SET max_execution_time = 0", "SELECT * FROM napping")},
 	{"another user's function, MariaDB", finishes, foreignCode(lab.MariaDB),
 		inTx("SET max_statement_time = 0", "SELECT nap()")},
-	{"slow upload", finishes, slowLink, uploadOf(2 << 20)},
+	{"slow upload", finishes, slowLink, uploadOf(textOf(2 << 20))},
+	{"slow upload, nullable", finishes, slowLink, uploadOf(sql.NullString{String: textOf(2 << 20), Valid: true})},
 	{"shared sessions without Pooler", finishes, undeclaredPooler, inTx(noTimeout, longSleep)},
 }
 
@@ -241,13 +244,15 @@ func queryOf(query string) preparation {
 	}
 }
 
+func textOf(size int) string { return strings.Repeat("x", size) }
+
 // uploadOf prepares its statement first, so that the session looks idle until the value has arrived.
-func uploadOf(size int) preparation {
+func uploadOf(value any) preparation {
 	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
 		st, err := beginWith(ctx, t, db).PrepareContext(ctx, "INSERT INTO t VALUES (1, $1)")
 		require.NoError(t, err)
 		return func() error {
-			_, err := st.ExecContext(ctx, strings.Repeat("x", size))
+			_, err := st.ExecContext(ctx, value)
 			return err
 		}
 	}

@@ -92,6 +92,15 @@ func hidden(t *testing.T) scene {
 	return scene{dsn: strings.Replace(c.DSN(0), "user=app", "user=limited", 1)}
 }
 
+// assumedRole has a user whose sessions take on a shared role, as is usual with rotating users. That
+// role may not see what the user's sessions do.
+func assumedRole(t *testing.T) scene {
+	c := ownPostgres(t)
+	c.Exec(0, `CREATE ROLE shared; GRANT ALL ON t, slow TO shared;
+		CREATE USER rotating IN ROLE shared; ALTER USER rotating SET role = shared`)
+	return scene{dsn: strings.Replace(c.DSN(0), "user=app", "user=rotating", 1)}
+}
+
 // foreignCode has a slow function that runs with the rights of its definer, and a view of it.
 func foreignCode(start func(testing.TB, int) *lab.MySQLCluster) func(*testing.T) scene {
 	return func(t *testing.T) scene {

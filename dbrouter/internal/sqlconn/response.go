@@ -60,16 +60,31 @@ func (c *Conn) statementWait(ctx context.Context, query string, args []driver.Na
 	return w
 }
 
-// sizeOf estimates the bytes of an argument that is a string or a slice.
-func sizeOf(arg reflect.Value) (size int) {
+// sizeOf estimates the bytes of an argument that is a string or a slice, or wraps one.
+func sizeOf(arg reflect.Value) int {
 	arg = reflect.Indirect(arg)
-	if arg.Kind() == reflect.String {
+	switch arg.Kind() {
+	case reflect.String:
 		return arg.Len()
+	case reflect.Slice:
+		return sizeOfSlice(arg)
+	case reflect.Struct:
+		return sizeOfNullable(arg)
 	}
-	if arg.Kind() != reflect.Slice {
+	return 0
+}
+
+// sizeOfNullable is for types like sql.NullString, which pgx receives unconverted. They have a value
+// and a flag. Other structs are not read, because the driver may not read all of their fields.
+func sizeOfNullable(arg reflect.Value) int {
+	isNullable := arg.NumField() == 2 && arg.Field(1).Kind() == reflect.Bool
+	if !isNullable || arg.Field(0).Kind() == reflect.Pointer {
 		return 0
 	}
+	return sizeOf(arg.Field(0))
+}
 
+func sizeOfSlice(arg reflect.Value) (size int) {
 	element := arg.Type().Elem()
 	if element.Kind() != reflect.String && element.Kind() != reflect.Slice {
 		return arg.Len() * int(element.Size())

@@ -399,6 +399,12 @@ class Topic {
     return this.beforeGap?.cursor ?? this.cursor;
   }
 
+  /** Whether the pending subscription begins at one listener's start or cursor. */
+  get awaitsBacklog() {
+    const startsEarlier = this.last > 0 || !this.cursor.isZero;
+    return startsEarlier && !this.live && !this.kept;
+  }
+
   /** Stops delivery until the hub has responded to the subscribe frame ref. @param {number} ref */
   suspend(ref) {
     clearTimeout(this.timer);
@@ -479,7 +485,8 @@ class Topic {
 
 /**
  * Gives a listener its own start in a topic that others already receive. It reads the history while
- * it holds the topic's messages back, and from then on drops those that the listener has had.
+ * it holds the topic's messages back, and from then on drops those that the listener has had. With
+ * neither a cursor nor last, the start is the topic's end.
  */
 class Replay {
   #history;
@@ -531,6 +538,7 @@ class Replay {
     const held = [];
     this.#held = held;
 
+    /** @type {Frame | null} */
     const page = await this.#read().catch((e) => {
       const disconnected = ["connection_lost", "not_connected", "closed"].includes(e.code);
       return disconnected ? null : { messages: [], gap: true };
@@ -538,24 +546,32 @@ class Replay {
     if (!page || held !== this.#held) return; // The next connection subscribes again.
     this.#held = null;
 
-    const { messages, gap } = page;
+    const { messages, gap, end } = page;
     const resumed = gap ? null : this.#cursor;
     const known = resumed ? [resumed.pos, ...resumed.seen] : [];
+    if (end) known.push(end);
     for (const { epoch, offset } of [...known, ...messages]) this.#covered.set(epoch, Math.max(offset, this.#covered.get(epoch) ?? 0));
     for (const { id } of messages.slice(-RECENT_IDS)) this.#ids.add(id);
 
-    const start = messages.length > 0 ? { epoch: messages[0].epoch, offset: messages[0].offset - 1 } : at;
+    const start = messages.length > 0 ? { epoch: messages[0].epoch, offset: messages[0].offset - 1 } : (end ?? at);
     if (gap) this.#deliver("gap", { topic, reason: "ring_overrun", after: this.#cursor?.last ?? "", ...start, filled: false });
     if (resumed) this.#deliver("subscribed", { topic, kind: "resumed", ...resumed.pos });
     else this.#deliver("subscribed", { topic, kind: gap ? "gap" : "fresh", ...start });
 
     for (const m of messages) this.#deliver("message", m);
-    for (const m of held) if (!this.#covers(m)) this.#deliver("message", m);
+
+    // Another listener's start can reach back into epochs that this listener does not know.
+    const reached = held.map((m) => !m.filled && this.#covers(m)).lastIndexOf(true);
+    for (const m of held.slice(reached + 1)) if (!this.#covers(m)) this.#deliver("message", m);
   }
 
   /** Returns the messages from the start to the topic's end, as one page. @returns {Promise<Frame>} */
   async #read() {
-    if (!this.#cursor) return this.#history({ limit: this.#last });
+    if (!this.#cursor && this.#last > 0) return this.#history({ limit: this.#last });
+    if (!this.#cursor) {
+      const [newest] = (await this.#history({ limit: 1 })).messages;
+      return { messages: [], gap: false, end: newest && positionOf(newest) };
+    }
 
     const messages = [];
     let after = this.#cursor.pos;
@@ -739,14 +755,16 @@ class Client {
     const unclaimed = t.byServer && !this.#wants("message");
     const keptForOthers = t.kept && !unclaimed;
     const vacant = t.listeners.size === 0 && !keptForOthers;
+    const hasStart = cursor || last;
     if (!this.#topics.has(name)) {
       this.#topics.set(name, t);
       this.#change(name, true);
     } else if (vacant || t.unheard) {
       if (t.rewind(cursor, last, vacant)) this.#change(name, true);
-    } else if (cursor || last) {
-      if (this.#o.separateStarts) entry.replay = new Replay(cursor, last, (range) => this.history(name, range), deliver);
-      else this.#warnOfIgnoredStart(name);
+    } else if (!this.#o.separateStarts) {
+      if (hasStart) this.#warnOfIgnoredStart(name);
+    } else if (hasStart || t.awaitsBacklog) {
+      entry.replay = new Replay(cursor, last, (range) => this.history(name, range), deliver);
     }
 
     t.listeners.add(entry);

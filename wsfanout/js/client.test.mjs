@@ -405,6 +405,31 @@ test("pages of history and live messages join without a repeat", async (t) => {
   assert.deepEqual(got, [2, 3, 4, 5, 6]);
 });
 
+for (const [name, start, want] of [["its own start", { last: 1 }, [3, 4]], ["no start", "", [4]]]) {
+  test(`a listener with ${name} gets nothing of another's, which spans a failover`, async (t) => {
+    let socket;
+    const client = connect("ws://hub.test/", { separateStarts: true, WebSocket: byHand((s) => (socket = s)) });
+    t.after(() => client.close());
+    const got = [];
+    client.subscribe("t", () => {}, "1|1.A:0||");
+    client.subscribe("t", { onmessage: (m) => got.push(m.offset), onsubscribed: (s) => got.push(s.kind) }, start);
+
+    await until("asked", () => socket.asked);
+    const say = (type, epoch, offset) => socket.say({ type, topic: "t", ref: socket.asked.ref, kind: "resumed", epoch, offset, id: `m${offset}` });
+    say("subscribed", "1.A", 0);
+    say("message", "1.A", 1);
+    say("message", "2.B", 2);
+    say("message", "2.B", 3);
+
+    await until("a read or a message", () => socket.asked.type === "history" || got.length > 0);
+    say("item", "2.B", 3);
+    say("done", "2.B", 3);
+    await until("subscribed", () => got.length > 0);
+    say("message", "2.B", 4);
+    assert.deepEqual(got, ["fresh", ...want]);
+  });
+}
+
 test("a start that cannot be read is a gap, and later messages arrive", async (t) => {
   const got = [];
   const { client, socket } = await withLiveTopic(t, { separateStarts: true, ongap: (g) => got.push(g.filled) });

@@ -86,6 +86,22 @@ for (const transport of ["websocket", "sse"]) {
       });
     }
 
+    test("a listener without a start does not get that of an earlier one", async (t) => {
+      const topic = `shared/${transport}/view-first`;
+      const writer = open(t, "/ws");
+      await writer.ready();
+      for (const n of [1, 2]) await writer.publish(topic, n);
+
+      const client = open(t, "/ws", { transport, separateStarts: true });
+      const view = [];
+      const badge = [];
+      client.subscribe(topic, (m) => view.push(m.data), { last: 50 });
+      await new Promise((onsubscribed) => client.subscribe(topic, { onmessage: (m) => badge.push(m.data), onsubscribed }));
+
+      await Promise.all([next(client, "message", (m) => m.data === 3), writer.publish(topic, 3)]);
+      assert.deepEqual({ view, badge }, { view: [1, 2, 3], badge: [3] });
+    });
+
     for (const when of ["after", "during"]) {
       test(`a sign-in ${when} a refusal keeps the listeners`, async (t) => {
         let user = "nobody";

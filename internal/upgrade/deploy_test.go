@@ -23,9 +23,11 @@ import (
 func TestDeployScript(t *testing.T) {
 	t.Parallel()
 	withEach(t, since(t, 5), func(t *testing.T, old *version) {
-		t.Run("upgrade", func(t *testing.T) { testDeploy(t, old, old, current) })
+		t.Run("upgrade", func(t *testing.T) { testDeploy(t, old, old, current, deployScript(t, current)) })
 		if old.number >= firstWithWait {
-			t.Run("rollback", func(t *testing.T) { testDeploy(t, old, current, old) })
+			released := deployScript(t, old)
+			t.Run("upgrade with the released script", func(t *testing.T) { testDeploy(t, old, old, current, released) })
+			t.Run("rollback", func(t *testing.T) { testDeploy(t, old, current, old, released) })
 		}
 	})
 }
@@ -40,8 +42,8 @@ func deployScript(t *testing.T, v *version) string {
 	return string(printed[1])
 }
 
-// testDeploy runs the script and the command of the version that it deploys.
-func testDeploy(t *testing.T, old, from, to *version) {
+// testDeploy runs a script with the command of the version that it deploys.
+func testDeploy(t *testing.T, old, from, to *version, text string) {
 	driver, dsn := lab.Database(t)
 	var web1 atomic.Pointer[url.URL]
 	nodes := map[string]*process{}
@@ -75,7 +77,7 @@ func testDeploy(t *testing.T, old, from, to *version) {
 		nines() { %q "$@"; }
 		ssh() { echo "restart $1"; read -r seen; }
 		`, proxy.URL, to.command)
-	script := to.start(t, t.TempDir(), "script", "sh", "-c", prelude+deployScript(t, to))
+	script := to.start(t, t.TempDir(), "script", "sh", "-c", prelude+text)
 	for i, name := range []string{"web1", "web2"} {
 		script.awaitLine("restart " + name)
 		fmt.Fprintln(script.stdin.(io.Writer))

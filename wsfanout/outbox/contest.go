@@ -93,10 +93,10 @@ func (o *Outbox) standBy(ctx context.Context, batchTime time.Duration) {
 // the given time.
 func (t table) beingRelayed(ctx context.Context, upTo int64, within time.Duration) (bool, error) {
 	var pending, sent int64
-	err := t.get(ctx, fmt.Sprintf(`SELECT COALESCE((SELECT id FROM %s ORDER BY sent_at, id LIMIT 1),0),
+	err := t.get(ctx, fmt.Sprintf(`SELECT COALESCE((%s),0),
 		COALESCE((SELECT id FROM %s WHERE sent_at>%s-%d AND id+0<=%d ORDER BY sent_at DESC, id DESC LIMIT 1),0)`,
-		t.allPending(), t.using("nines_outbox_sent"), t.now, within.Microseconds(), upTo), &pending, &sent)
-	return pending != 0 && pending <= upTo && sent != 0, err
+		t.lastPendingQuery(upTo), t.using("nines_outbox_sent"), t.now, within.Microseconds(), upTo), &pending, &sent)
+	return pending != 0 && sent != 0, err
 }
 
 // withoutBacklogs removes the rows of the topics that fill their quota of a listing.

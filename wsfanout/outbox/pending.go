@@ -50,6 +50,16 @@ func (t table) limit(n int) string {
 	return fmt.Sprint(n)
 }
 
+// lastPendingQuery selects the highest pending ID up to a bound. A search from the lowest would pass
+// over the index entries of the relayed rows, which a backup or a busy server keeps.
+func (t table) lastPendingQuery(upTo int64) string {
+	where := fmt.Sprintf(`sent_at=0 AND id<=%d`, upTo)
+	if t.dialect == dialect.Postgres { // It could otherwise follow the primary key.
+		where = fmt.Sprintf(`sent_at>=0 AND (sent_at, id)<=(0, %d)`, upTo)
+	}
+	return `SELECT id FROM ` + t.using("nines_outbox_sent") + ` WHERE ` + where + ` ORDER BY sent_at DESC, id DESC LIMIT 1`
+}
+
 // pendingOf is a FROM, WHERE and ORDER BY clause for the pending rows of one topic.
 func (t table) pendingOf(topic string) string {
 	switch name := t.literal(topic); {

@@ -92,6 +92,9 @@ func TestRelayExaminesOnlyItsBatch(t *testing.T) {
 					tb.pendingQuery(listing{}),
 					tb.pendingQuery(listing{topics: []string{"chat"}, quota: batchSize}),
 					tb.pendingQuery(listing{topics: []string{"bulk", "chat"}, quota: batchSize / 2}),
+					tb.lastPendingQuery(rows),
+					tb.lastPendingQuery(rows + 1),
+					tb.lastPendingQuery(4 * rows),
 					tb.topicsQuery("", topics),
 					tb.topicsQuery("bulk\x00", topics),
 				} {
@@ -167,6 +170,22 @@ func TestPlanOfASmallTableEndsWithAnImport(t *testing.T) {
 	require.NoError(t, db.Get(&list, `SELECT name FROM pg_prepared_statements
 		WHERE statement LIKE 'SELECT id, created_at%' ORDER BY prepare_time DESC LIMIT 1`))
 	assert.Less(t, work(t, db, `EXECUTE `+list), 4*batchSize)
+}
+
+func TestStandbyDoesNotReadRelayedRowsDuringABackup(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Database(t))
+	defer db.Close()
+	tb, err := openTable(t.Context(), db)
+	require.NoError(t, err)
+	db.MustExec(`INSERT INTO nines_outbox (topic, message_id, created_at) SELECT 'bulk', 'm', 1 FROM generate_series(1,20000)`)
+
+	backup := db.MustBegin()
+	defer backup.Rollback()
+	backup.MustExec(`SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1`)
+	db.MustExec(`UPDATE nines_outbox SET sent_at=1 WHERE id<=10000`)
+
+	assert.Less(t, work(t, db, tb.lastPendingQuery(15_000)), 60, "the relayed rows take over 100 pages")
 }
 
 func TestUpgradeGivesWayToALongTransaction(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // errorLog holds the last database error of each background operation, for Check.
@@ -84,13 +86,20 @@ func (e *env) reportError(op string, err error) {
 	}
 }
 
-// explainTimeout adds the likely cause to a timeout if the pool is exhausted.
+// explainTimeout adds the likely cause to a timeout of background work if its pool is exhausted.
 func (e *env) explainTimeout(err error) error {
-	if db, ok := e.db.(interface{ Stats() sql.DBStats }); ok && errors.Is(err, context.DeadlineExceeded) {
-		if s := db.Stats(); s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections {
-			return fmt.Errorf("%w: all %d connections of the pool are in use: raise MaxOpenConns or lower Config.Queues",
-				err, s.InUse)
-		}
+	db, ok := connbudget.BackgroundOf(e.db).(interface{ Stats() sql.DBStats })
+	if !ok || !errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
-	return err
+
+	s := db.Stats()
+	switch {
+	case s.MaxOpenConnections == 0 || s.InUse < s.MaxOpenConnections:
+		return err
+	case connbudget.HasBackground(e.db):
+		return fmt.Errorf("%w: all %d connections of the background pool are in use", err, s.InUse)
+	}
+	return fmt.Errorf("%w: all %d connections of the pool are in use: raise MaxOpenConns or lower Config.Queues",
+		err, s.InUse)
 }

@@ -25,6 +25,8 @@ type DB struct {
 // pairing lets package ha give a DB a second pool for background work.
 type pairing = connbudget.Pairing
 
+var _ connbudget.Pairable = &DB{pairing: pairing{}}
+
 // WrapDB adapts a plain *sql.DB for jobs, election and cluster.SQLDiscovery. A *sqlx.DB or a
 // *dbrouter.Master needs no adapter.
 //

@@ -15,10 +15,12 @@ type Pairing struct {
 
 func (p *Pairing) ownPairing() *Pairing { return p }
 
+type pairingHolder interface{ ownPairing() *Pairing }
+
 // Pairable is a handle that embeds a Pairing.
 type Pairable interface {
 	DB
-	ownPairing() *Pairing
+	pairingHolder
 }
 
 // A WriteNoter is the driver connection of a handle from package dbrouter.

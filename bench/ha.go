@@ -26,7 +26,7 @@ import (
 
 func init() {
 	products["ha"] = haRows
-	groupsOf["ha"] = []string{"notified", "polled"}
+	groupsOf["ha"] = []string{"notified", "polled", "background"}
 }
 
 const haNodes, haTopics, haSettle = 5, 16, 6 * time.Second
@@ -39,12 +39,17 @@ type databaseCost struct{ idle, connections, perMessage, delivery float64 }
 // haRows measures package ha with its defaults, a hub, an outbox, a schedule and an elector. The
 // nodes share this process, and each has its own pool.
 //
-// The group notified has the setups that get notifications, and polled those that do not.
+// The group notified has the setups that get notifications, and polled those that do not. The
+// group background has a second pool, first without settings and then with the manual's limits.
 func haRows(b *bench) ([]row, error) {
 	setups := []string{"pgx", "pgx.router", "postgres.listener", "postgres.listener.router", "postgres.listener.pgbouncer"}
-	if b.group == "polled" {
+	switch b.group {
+	case "polled":
 		setups = []string{"postgres", "mysql", "sqlite"}
+	case "background":
+		setups = []string{"pgx.background", "pgx.background.limited"}
 	}
+
 	var pgxDelivery float64
 	for _, kind := range setups {
 		c, name := haCost(kind, haNodes), "ha."+kind
@@ -76,7 +81,7 @@ func got[T any](v T, err error) T {
 }
 
 // startApps runs nodes on a new database until t ends. setup is a kind of database, followed by any
-// of ".listener", ".router" and ".pgbouncer".
+// of ".listener", ".router", ".pgbouncer", ".background" and ".limited".
 func startApps(t *labTB, setup string, nodes int, count *statementCount) (_ context.Context, apps []*ha.App) {
 	kind, _, _ := strings.Cut(setup, ".")
 	name, dsn := t.database(kind)
@@ -89,6 +94,17 @@ func startApps(t *labTB, setup string, nodes int, count *statementCount) (_ cont
 	if strings.Contains(setup, ".listener") {
 		opts.Listener = got(pqlisten.New(direct))
 	}
+
+	openPool := func(limit int) *sql.DB {
+		pool := count.open(name, dsn)
+		t.Cleanup(func() { pool.Close() })
+		if strings.Contains(setup, ".limited") {
+			pool.SetMaxOpenConns(limit)
+			pool.SetMaxIdleConns(limit)
+		}
+		return pool
+	}
+
 	var running sync.WaitGroup
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer t.Cleanup(func() { cancel(); running.Wait() }) // It must run before the pools close.
@@ -102,8 +118,10 @@ func startApps(t *labTB, setup string, nodes int, count *statementCount) (_ cont
 			t.Cleanup(func() { router.Close() })
 			app = got(ha.Open(ctx, router, "bench", opts))
 		} else {
-			pool := count.open(name, dsn)
-			t.Cleanup(func() { pool.Close() })
+			pool := openPool(10)
+			if strings.Contains(setup, ".background") {
+				opts.BackgroundDB = openPool(8)
+			}
 			app = got(ha.Open(ctx, pool, "bench", opts))
 		}
 		got(app.Outbox(ctx, nil))

@@ -40,7 +40,8 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.4", "rotation-stops-cluster", "one-pool-pgx/rotation", `^back: .* (leader|publish) on`},
 	{"0.1.4", "lost-host-is-not-left", "one-pool-pgx/lost-host", `^back: .* (queries|reads|enqueue) on`},
 	{"0.1.4", "read-only-restarts-leader", "pgx/read-only", `^back: .* leader began anew`},
-	{"0.1.4", "probes-fill-pooler", "two-pgbouncers/paused-pooler", `^guest: .* clients`},
+	// The parts' late statements alone leave about 110 clients, so the pattern asks for 200 or more.
+	{"0.1.4", "probes-fill-pooler", "two-pgbouncers/paused-pooler", `^guest: .* had ([2-9]|\d\d+)\d\d clients`},
 	{"0.1.4", "waiting-commit-is-ended", "router-pgx/missing-standby", `^guest: .* long commit on`},
 	{"0.1.4", "bulk-overruns-reader", "pgx/bulk", `^safe: .* a slow reader`},
 	{"0.1.4", "unknown-zone-floods-log", "pgx/unknown-zone", `^quiet: .* lines in`},

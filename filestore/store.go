@@ -190,8 +190,8 @@ func (s *Store) Capabilities() Capabilities { return s.driver.Capabilities() }
 // Check tests the storage by writing, reading and deleting a small object. On a read-only store it
 // only reads. Its error is a warning, as described for Proof.Check, unless it wraps ErrNotShared.
 //
-// A store in the database also warns above sqlstore.Config.WarnSize, and if its writes have hung or
-// failed for 10 s. While a Proof finds such a store working, Check relies on that and runs no
+// A store in the database also warns above sqlstore.Config.WarnSize, and if its reads or writes have
+// hung or failed for 10 s. While a Proof finds such a store working, Check relies on that and runs no
 // statement.
 func (s *Store) Check(ctx context.Context) error {
 	if p := s.proof.Load(); p != nil && s.inDatabase() && !s.closed.Load() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"slices"
 	"strings"
@@ -140,6 +141,40 @@ func TestBackgroundWorkGoesOnBesideAFullPool(t *testing.T) {
 			cancel()
 		}
 	})
+}
+
+// The parts' own statements succeed on the background pool, and must not hide the program's failures.
+func TestChecksReportReadsThatWaitForAFullPool(t *testing.T) {
+	t.Parallel()
+	ctx := timing.Context(t)
+	_, dsn := lab.Database(t)
+	pool := limitedPool(t, "pgx", dsn, 1)
+	app := open(t, pool, &ha.Options{BackgroundDB: limitedPool(t, "pgx", dsn, 8)})
+	runEveryPart(t, app)
+	awaitCluster(t, app)
+	values := app.Values()
+	files := must(app.Files(ctx, nil))
+
+	short := func() context.Context {
+		ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		t.Cleanup(cancel)
+		return ctx
+	}
+	bothWarn := func() bool {
+		_, _ = values.Get(short(), "k")
+		_, _ = files.Stat(short(), "f")
+		return strings.Contains(fmt.Sprint(values.Check(ctx)), "no read has succeeded") &&
+			strings.Contains(fmt.Sprint(files.Check(ctx)), "no read has succeeded")
+	}
+	taken := must(pool.Conn(ctx))
+	defer taken.Close()
+	timing.Eventually(t, bothWarn, "the checks warn")
+
+	require.NoError(t, taken.Close())
+	require.ErrorIs(t, errorOf(values.Get(ctx, "k")), fs.ErrNotExist)
+	require.ErrorIs(t, errorOf(files.Stat(ctx, "f")), fs.ErrNotExist)
+	require.NoError(t, values.Check(ctx))
+	require.NoError(t, files.Check(ctx))
 }
 
 func errorOf[T any](_ T, err error) error { return err }

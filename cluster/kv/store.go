@@ -70,6 +70,7 @@ type shared struct {
 	table   *expiring.Table
 	sql     statements
 	sweeper *expiring.Sweeper
+	reading health.Progress
 	writing health.Progress
 
 	issued    issuedSecrets
@@ -145,9 +146,9 @@ func (s *Store) Run(ctx context.Context) error {
 // Role returns "values", the name of the Store's card on the console.
 func (s *Store) Role() string { return "values" }
 
-// Check returns a warning if the table cannot be read, writes have hung or failed for 10 s, expired
-// values are not being deleted or a secret has changed. A warning leaves the node ready, because
-// another node would do no better.
+// Check returns a warning if the table cannot be read, the program's reads or writes have hung or
+// failed for 10 s, expired values are not being deleted or a secret has changed. A warning leaves the
+// node ready, because another node would do no better.
 func (s *Store) Check(ctx context.Context) error {
 	_, err := connbudget.Await(ctx, 5*time.Second, func(ctx context.Context) (bool, error) {
 		ctx = connbudget.Poll(ctx)
@@ -159,7 +160,7 @@ func (s *Store) Check(ctx context.Context) error {
 	if err != nil {
 		return health.Warning(fmt.Errorf("kv: cannot read shared values: %w", err), "check the database")
 	}
-	if err := s.writing.Check("kv: no write"); err != nil {
+	if err := cmp.Or(s.writing.Check("kv: no write"), s.reading.Check("kv: no read")); err != nil {
 		return err
 	}
 	if err := s.secretErr.Load(); err != nil && *err != nil {

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
 )
@@ -119,12 +120,24 @@ func (s *Store) read(
 	ctx context.Context, op string, p policy, key string, fn func(expiring.Querier, *[]byte) (bool, error),
 ) (value []byte, err error) {
 	s.reads.Add(1)
-	found, err := s.run(ctx, op, p, func(q expiring.Querier) (bool, error) {
+	lookUp := func(q expiring.Querier) (bool, error) {
 		if len(key) > maxKey { // it cannot have been stored
 			return false, nil
 		}
 		return fn(q, &value)
-	})
+	}
+
+	var found bool
+	attempt := func() error {
+		found, err = s.run(ctx, op, p, lookUp)
+		return err
+	}
+	if connbudget.IsBackground(ctx) {
+		_ = attempt() // It may use another pool, so it says nothing about the program's reads.
+	} else {
+		s.reading.Track(attempt)
+	}
+
 	switch {
 	case err != nil:
 		return nil, err

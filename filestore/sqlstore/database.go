@@ -18,6 +18,7 @@ type database struct {
 	*expiring.Table
 	background bool           // exec and query are housekeeping, and wait for their turn
 	bulk       chan time.Time // holds the time at which the next bulk write may begin
+	reading    *health.Progress
 	writing    *health.Progress
 }
 
@@ -110,10 +111,16 @@ func (db database) decide(ctx context.Context, w write) (bool, error) {
 	})
 }
 
-// query returns the result of scan for each row of a query.
+// query returns the result of scan for each row of a query. Store.Check reports those of the program
+// if they make no progress. The library's own may use another pool, so they do not count.
 func query[T any](
 	ctx context.Context, db database, scan func(*sql.Rows) (T, error), query string, args ...any,
-) ([]T, error) {
+) (_ []T, err error) {
+	if !connbudget.IsBackground(db.marked(ctx)) {
+		db.reading.Begin()
+		defer func() { db.reading.End(err) }()
+	}
+
 	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (all []T, err error) {
 		ctx = db.marked(ctx)
 		err = db.Retry(ctx, func(q expiring.Querier) error {

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -57,6 +58,6 @@ func (m *meter) Usage() usage.Reading {
 		r.Warning = health.Warning(fmt.Errorf("sqlstore: the database holds %d MiB of files", r.Stored>>20),
 			"move them to a bucket or a directory with filestore.Copy, or raise sqlstore.Config.WarnSize")
 	}
-	r.Stalled = m.db.writing.Check("sqlstore: no write")
+	r.Stalled = cmp.Or(m.db.writing.Check("sqlstore: no write"), m.db.reading.Check("sqlstore: no read"))
 	return r
 }

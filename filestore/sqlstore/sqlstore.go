@@ -70,9 +70,13 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: open: %w", err)
 	}
-	d := &driver{db: database{Table: table, bulk: make(chan time.Time, 1), writing: new(health.Progress)}, signer: cfg.Signer}
-	d.db.bulk <- time.Time{}
-	background := database{Table: table, bulk: d.db.bulk, writing: d.db.writing, background: true}
+
+	db := database{Table: table, bulk: make(chan time.Time, 1), reading: new(health.Progress), writing: new(health.Progress)}
+	db.bulk <- time.Time{}
+	background := db
+	background.background = true
+
+	d := &driver{db: db, signer: cfg.Signer}
 	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default())}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
 	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter, added: make(chan struct{}, 1)}

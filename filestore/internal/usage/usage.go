@@ -5,7 +5,7 @@ package usage
 type Reading struct {
 	Stored, Unused int64 // bytes, as in filestore.Stats
 	Warning        error // set if the store has outgrown the database
-	Stalled        error // a warning that is set while writes make no progress
+	Stalled        error // a warning that is set while reads or writes make no progress
 }
 
 // A Meter is the driver of package sqlstore. Usage returns its last reading, without I/O.

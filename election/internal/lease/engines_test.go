@@ -42,9 +42,10 @@ func mysqlEngine(t *testing.T, name string, server *lab.MySQLCluster) {
 				server.Exec(0, "GRANT "+grant+" TO app@'127.0.0.1'")
 			}
 		})
-		if name != "mariadb" { // where a setting does the same without a privilege
-			require.Empty(t, s.Advice(t.Context()))
-		}
+
+		granted := p.store(time.Second) // A global privilege reaches only new sessions.
+		defer granted.Close()
+		require.Empty(t, granted.Advice(t.Context()))
 	})
 }
 

@@ -152,8 +152,18 @@ func (s *Store) Advice(ctx context.Context) string {
 		}
 		return "this server cannot end an idle transaction, so a process that stalls between Fence and COMMIT holds up the next leader until its connection ends; " +
 			"grant SELECT on performance_schema.data_lock_waits and performance_schema.threads, or see wait_timeout"
-	case err != nil || seconds > 0:
+	case err != nil || seconds > 0 || s.seesBlockers(ctx):
 		return ""
 	}
-	return "a process that stalls between Fence and COMMIT would hold up the next leader: add idle_transaction_timeout=3 to the data source name"
+	return "a process that stalls between Fence and COMMIT would hold up the next leader: " +
+		"add idle_transaction_timeout=3 to the data source name, or grant PROCESS"
+}
+
+// seesBlockers reports whether the user has the privilege with which a takeover finds a stalled fence.
+func (s *Store) seesBlockers(ctx context.Context) bool {
+	sees, _ := withConn(ctx, s.pin, func(c *connbudget.Conn) (bool, error) {
+		_, err := blockers(ctx, c, 0)
+		return err == nil, nil // A refusal is the answer, and no reason to replace the connection.
+	})
+	return sees
 }

@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"context"
 	"database/sql"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -20,6 +21,7 @@ type database struct {
 	bulk       chan time.Time // holds the time at which the next bulk write may begin
 	reading    *health.Progress
 	writing    *health.Progress
+	written    *atomic.Bool // a write has succeeded, apart from those in the background
 }
 
 // marked returns the context for a statement of db.
@@ -64,7 +66,12 @@ func (db database) affects(
 func (db database) awaitWrite(ctx context.Context, fn func(context.Context) (bool, error)) (ok bool, err error) {
 	if !db.background {
 		db.writing.Begin()
-		defer func() { db.writing.End(err) }()
+		defer func() {
+			db.writing.End(err)
+			if err == nil {
+				db.written.Store(true)
+			}
+		}()
 	}
 	return connbudget.Await(ctx, statementTimeout, fn)
 }

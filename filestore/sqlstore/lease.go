@@ -55,9 +55,13 @@ type sweeper struct {
 
 func (s sweeper) run(ctx context.Context, c *canary) {
 	for {
-		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
+		err := s.sweep(ctx)
+		// A user that may only read leaves the sweep to the stores that write.
+		onlyReads := s.db.Dialect.Permanent(err) && !s.db.written.Load()
+		if err != nil && ctx.Err() == nil && !onlyReads {
 			s.warn(err)
 		}
+
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
 		}

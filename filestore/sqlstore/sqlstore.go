@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/filestore"
@@ -71,7 +72,13 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 		return nil, fmt.Errorf("sqlstore: open: %w", err)
 	}
 
-	db := database{Table: table, bulk: make(chan time.Time, 1), reading: new(health.Progress), writing: new(health.Progress)}
+	db := database{
+		Table:   table,
+		bulk:    make(chan time.Time, 1),
+		reading: new(health.Progress),
+		writing: new(health.Progress),
+		written: new(atomic.Bool),
+	}
 	db.bulk <- time.Time{}
 	background := db
 	background.background = true

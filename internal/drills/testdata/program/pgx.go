@@ -15,5 +15,9 @@ func (p *program) openPgxpool(ctx context.Context, size int) *sql.DB {
 	cfg := must(pgxpool.ParseConfig(p.DSN))
 	cfg.MaxConns = int32(size)
 	cfg.MaxConnLifetime = cmp.Or(p.Lifetime, cfg.MaxConnLifetime)
-	return stdlib.OpenDBFromPool(must(pgxpool.NewWithConfig(ctx, cfg)))
+	pool := must(pgxpool.NewWithConfig(ctx, cfg))
+
+	// The handle's own count would include the calls that wait for the pgxpool.
+	p.stats = func() sql.DBStats { return sql.DBStats{InUse: int(pool.Stat().AcquiredConns())} }
+	return stdlib.OpenDBFromPool(pool)
 }

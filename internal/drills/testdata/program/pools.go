@@ -31,7 +31,9 @@ func (p *program) open(ctx context.Context, opts *ha.Options) {
 
 	p.pool = pools[p.Pool](p, ctx, p.MaxConns)
 	p.db = p.pool
-	p.stats = p.pool.Stats
+	if p.stats == nil {
+		p.stats = p.pool.Stats
+	}
 	p.app = must(ha.Open(ctx, p.pool, clusterName, opts))
 }
 

@@ -75,6 +75,7 @@ func TestRefusedReleaseChangesNothing(t *testing.T) {
 	c := newClone(t)
 	c.requireRefusal(trialNumber, "usage")
 	c.requireRefusal("v0.1.4", "version 0.1.4 exists")
+	c.requireRefusal("v2.0.0", "choose a version below v2")
 	c.requireRefusal("v0.998.0", "has no section")
 
 	c.write("notes.txt", "unfinished")

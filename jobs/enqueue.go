@@ -110,7 +110,7 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 
 		row := in.row()
 		row.OpensBatch = opensBatch
-		dependsOnOthers := row.UniqueKey+row.OrderKey != "" || row.After != nil
+		dependsOnOthers := row.UniqueKey != "" || row.OrderKey != "" || row.After != nil
 		if opensBatch && dependsOnOthers {
 			return errors.New("jobs: the callback of a batch has a UniqueKey, an OrderKey or After: leave those out")
 		}

@@ -80,8 +80,9 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 		ctx, cancel := context.WithTimeout(r.Context(), 25*time.Second)
 		e, err := sub.Next(ctx)
 		cancel()
+		filledGap := e.Gap != "" && e.Filled
 		switch {
-		case errors.Is(err, context.DeadlineExceeded) || e.Gap != "" && e.Filled:
+		case errors.Is(err, context.DeadlineExceeded) || filledGap:
 			event = "" // Sending only the ID keeps the connection open.
 		case err != nil:
 			return

@@ -37,6 +37,7 @@ type brokerDriver struct {
 	shards  [shardCount]brokerShard
 
 	appenders appenders
+	failures  refusalLimiter
 }
 
 // A shardLocker admits inputs to single shards of the protocol.
@@ -175,9 +176,17 @@ func (bs *brokerShard) call(ctx context.Context, a *relay.Request) {
 		}
 	}
 	if r.Err != nil && !errors.Is(r.Err, relay.ErrMoved) && ctx.Err() != context.Canceled {
-		bd.log.Warn("broker request failed; retrying", "topic", topic, "error", r.Err)
+		bd.logFailure(topic, r.Err)
 	}
 	bs.input(func(now time.Duration) { bs.HandleResponse(now, a, &r) })
+}
+
+// logFailure logs at a limited rate, because an outage of the broker fails the requests of all topics.
+func (bd *brokerDriver) logFailure(topic string, err error) {
+	const message = "broker request failed; retrying"
+	if suppressed, ok := bd.failures.allow(message, bd.now()); ok {
+		bd.log.Warn(message, "topic", topic, "error", err, "suppressed", suppressed)
+	}
 }
 
 // limitsOf returns the retention limits of a topic. Only a Sequencer can apply them.

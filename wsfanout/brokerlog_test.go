@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -218,5 +220,24 @@ func TestLogThatExceedsTheMemoryIsReadOnce(t *testing.T) {
 			at = e.Position
 		}
 		require.EqualValues(t, 1, b.wholeReads.Load())
+	})
+}
+
+func TestBrokerOutageIsLoggedOnceForAllTopics(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		logged := new(logBuffer)
+		s, _, b := hubWithBroker(t, wsfanout.Config{Logger: slog.New(slog.NewTextHandler(logged, nil))})
+		fillRoom(t, s, "room0", 1, 1)
+
+		b.Break()
+		defer b.Mend()
+		for i := range 50 {
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			_, err := s.hub.Publish(ctx, fmt.Sprint("room", i), []byte("1"), nil)
+			cancel()
+			require.Error(t, err)
+		}
+
+		require.Equal(t, 3, strings.Count(logged.String(), "broker request failed"), "25 s have a line every 10 s")
 	})
 }

@@ -29,7 +29,9 @@ func hubInBubble(t *testing.T, cfg wsfanout.Config) *server {
 	if cfg.Authorize == nil {
 		cfg.Authenticate, cfg.Authorize = byUser, allowAll
 	}
-	cfg.Logger = slog.New(slog.DiscardHandler)
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
 	hub, err := wsfanout.New(cfg)
 	require.NoError(t, err)
 	hub.SetPartitions(1)

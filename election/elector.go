@@ -44,6 +44,7 @@ type Elector struct {
 	running        int         // unfenced callbacks that have not returned
 	stats          Stats
 	fault          string
+	unconfirmed    bool // see core.Lease.HolderUnconfirmed
 	degraded       degraded
 	done           bool
 	handlers       map[string]leaderFunc

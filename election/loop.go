@@ -31,6 +31,7 @@ type machine interface {
 	Willing(now core.Now) bool
 	Busy() bool
 	Fault() string
+	HolderUnconfirmed() bool
 	Holder() string
 }
 
@@ -389,7 +390,9 @@ func (l *loop) publish(now core.Now, s core.Status) {
 	if e.state != before || holding != e.unreleasedTerm {
 		changed = true
 	}
-	e.unreleasedTerm, e.fault = holding, l.m.Fault()
+	e.unreleasedTerm = holding
+	e.fault = l.m.Fault()
+	e.unconfirmed = l.m.HolderUnconfirmed()
 	if t != nil && !t.advisory {
 		e.scheduleExpiryLocked(e.timeouts.validity() - now.ElapsedAsHolder(t.validFrom))
 	}

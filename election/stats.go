@@ -90,8 +90,8 @@ const takeoverTTLs = 3
 
 // Check returns nil if this node knows the leader and the election is not degraded. Except for
 // ErrClosed, its errors have the methods Remedy() string and Warning() bool. An election in
-// progress is a warning, as are a pool that is too small, a transaction pooler, a failing session
-// lock and a failing function of BeforeLead.
+// progress is a warning, as are a leader that has not renewed its lease since an outage, a pool that
+// is too small, a transaction pooler, a failing session lock and a failing function of BeforeLead.
 func (e *Elector) Check(context.Context) error {
 	if e.life.Closed() {
 		return ErrClosed
@@ -99,6 +99,7 @@ func (e *Elector) Check(context.Context) error {
 	s := e.State()
 	e.mu.Lock()
 	fault := e.fault
+	unconfirmed := e.unconfirmed
 	e.mu.Unlock()
 	_, unprepared := e.preparing()
 	var (
@@ -119,6 +120,10 @@ func (e *Elector) Check(context.Context) error {
 		err = fmt.Errorf("election %q: nobody leads: %s", e.cfg.Name, s.Reason)
 		remedy = "check that a member is eligible: a candidate, not draining and not paused"
 		warning = time.Since(s.Since) < takeoverTTLs*e.cfg.TTL
+	case unconfirmed:
+		err = fmt.Errorf("election %q: no renewal of the lease has been seen since the database returned", e.cfg.Name)
+		remedy = "wait a moment; the leader renews the lease, or another node takes it"
+		warning = true
 	case unprepared != nil:
 		err = fmt.Errorf("election %q: cannot prepare to lead: %w", e.cfg.Name, unprepared)
 		remedy = "correct what the function of BeforeLead reports; requests to the leader wait for it"

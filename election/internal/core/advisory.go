@@ -241,5 +241,8 @@ func (m *Advisory) Busy() bool { return false }
 // Fault returns "", because an Advisory has no database.
 func (m *Advisory) Fault() string { return "" }
 
+// HolderUnconfirmed returns false, because an Advisory has no row.
+func (m *Advisory) HolderUnconfirmed() bool { return false }
+
 // Holder returns "", because an Advisory has no row.
 func (m *Advisory) Holder() string { return "" }

@@ -23,6 +23,25 @@ func TestBlockedTakeoverStaysAFault(t *testing.T) {
 	require.Empty(t, m.Fault())
 }
 
+// After an outage, the row still names a holder whose lease may have ended long ago.
+func TestHolderIsUnconfirmedUntilItRenewsAfterAnOutage(t *testing.T) {
+	m := core.NewLease(core.Config{TTL: 3 * time.Second, PollInterval: time.Second})
+	read := func(second time.Duration, beat int64) {
+		now := core.Now{Mono: second * time.Second}
+		row := core.Row{Term: 1, Holder: "b/1", Beat: beat, Server: "db", Identity: "db"}
+		m.Step(now, core.PollResult{Row: row, At: now})
+	}
+
+	read(5, 1)
+	require.False(t, m.HolderUnconfirmed(), "the first reading follows no outage")
+	read(20, 2)
+	require.True(t, m.HolderUnconfirmed(), "that renewal may precede the outage")
+	read(21, 2)
+	require.True(t, m.HolderUnconfirmed())
+	read(22, 3)
+	require.False(t, m.HolderUnconfirmed())
+}
+
 // Two live nodes can each report the other dead. The one that was deposed must not strike back.
 func TestDeposedLeaderAcceptsASuccessorReportedDead(t *testing.T) {
 	m := core.NewLease(core.Config{TTL: 3 * time.Second, RenewInterval: time.Second, PollInterval: time.Second})

@@ -22,6 +22,9 @@ type observation struct {
 	// hasRead is set if the latest successful poll reached a writable server, at the time readAt.
 	hasRead bool
 	readAt  Now
+	// unconfirmed is set from a gap of a TTL between two readings until the row changes again. No
+	// decision depends on it.
+	unconfirmed bool
 
 	// unchangedSince is when row was first read. Rule T1 counts from here.
 	unchangedSince Now
@@ -40,7 +43,14 @@ type observation struct {
 func (o *observation) shows(row Row) bool { return o.valid && o.row.same(row) }
 
 // record stores a row that was read at the given time.
-func (o *observation) record(row Row, at Now) {
+func (o *observation) record(row Row, at Now, ttl time.Duration) {
+	written := row.Term != o.row.Term || row.Beat != o.row.Beat
+	if o.valid && !o.recent(at, ttl) {
+		o.unconfirmed = true
+	} else if written {
+		o.unconfirmed = false
+	}
+
 	o.hasRead, o.readAt = true, at
 	if !o.shows(row) {
 		sameTerm := o.valid && row.Term == o.row.Term && row.sameRun(o.row)
@@ -184,7 +194,7 @@ func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 		return nil
 	}
 
-	m.seen.record(row, ev.At)
+	m.seen.record(row, ev.At, m.cfg.TTL)
 	if row.JustRestarted && now.Mono < m.turn.nominatedUntil {
 		// A released lease cannot be taken yet, so the nomination is extended until it can.
 		m.turn.nominatedUntil = now.Mono + m.cfg.TTL

@@ -52,6 +52,10 @@ func (m *Lease) Status(now Now) Status {
 // Fault returns the text of the current database error, or "" if the database works.
 func (m *Lease) Fault() string { return m.fault }
 
+// HolderUnconfirmed reports whether this follower could not read the row for a TTL, and has seen no
+// renewal since then.
+func (m *Lease) HolderUnconfirmed() bool { return m.grant == nil && m.seen.unconfirmed }
+
 // Holder returns the Row.Holder that was last observed. A leader does not observe its own name.
 func (m *Lease) Holder() string { return m.seen.row.Holder }
 

@@ -11,6 +11,8 @@ import (
 type Pairing struct {
 	background DB         // set in the program's handle
 	router     WriteNoter // set in the background handle if the program's belongs to a router
+
+	isBackground bool
 }
 
 func (p *Pairing) ownPairing() *Pairing { return p }
@@ -39,6 +41,7 @@ func Pair(ctx context.Context, program, background Pairable) error {
 	defer conn.Close()
 
 	program.ownPairing().background = background
+	background.ownPairing().isBackground = true
 	return conn.Raw(func(c any) error {
 		background.ownPairing().router, _ = c.(WriteNoter)
 		return nil
@@ -55,6 +58,9 @@ func pairingOf(db any) Pairing {
 
 // HasBackground reports whether db has another pool for background work.
 func HasBackground(db any) bool { return pairingOf(db).background != nil }
+
+// IsBackgroundPool reports whether db is the second pool of another handle.
+func IsBackgroundPool(db any) bool { return pairingOf(db).isBackground }
 
 // BackgroundOf returns the pool for the background work of db, which is db itself by default.
 func BackgroundOf[T any](db T) T {

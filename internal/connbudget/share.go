@@ -32,6 +32,8 @@ type Share struct {
 	cancel  context.CancelFunc
 
 	// mu guards the remaining fields.
+	wantsOwn  bool  // see KeepOwn
+	own       *Conn // the connection that the Share keeps between two calls of Do, if any
 	shortage  error
 	nextProbe time.Time
 	opened    chan error // receives the result of the request to the pool that is in flight, if any
@@ -54,6 +56,8 @@ func Join(db DB, d dialect.Dialect, minSize int) *Share {
 // Close ends the Share. The last one returns the lane's connections to the pool, and closes those
 // that are parked.
 func (s *Share) Close() {
+	defer s.releaseOwn()
+
 	mu.Lock()
 	defer mu.Unlock()
 	if s.ctx.Err() != nil {
@@ -166,6 +170,10 @@ func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
 		return err
 	}
 
+	if err == nil && s.retain(c) {
+		return nil
+	}
+
 	refused := c.inLane && RefusesUser(err)
 	c.End(err) // The other parts need it while this one waits for the pool.
 	if !refused {
@@ -184,6 +192,9 @@ func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
 func (s *Share) Take(ctx context.Context) (*Conn, error) {
 	if s.Reserve(ctx) != nil {
 		return s.pool.borrow(ctx)
+	}
+	if c := s.takeOwn(); c != nil {
+		return c, nil
 	}
 
 	b := s.budget

@@ -76,6 +76,40 @@ func TestHeartbeatsContinueBesideABlockedOneInAFullPool(t *testing.T) {
 	})
 }
 
+func TestOwnConnectionServesWhileOthersBlockAllTheRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, _ := plainPool(t, 8)
+		links, elector, runner := join(t, db), join(t, db), join(t, db)
+		links.KeepOwn()
+		exchange := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return links.Do(ctx, func(*connbudget.Conn) error { return nil })
+		}
+		require.NoError(t, exchange())
+
+		blocked := []*connbudget.Conn{take(t, elector), take(t, runner)}
+		var borrowed []*sql.Conn
+		for db.Stats().InUse < 8 {
+			conn, err := db.Conn(t.Context())
+			require.NoError(t, err)
+			borrowed = append(borrowed, conn)
+		}
+		require.NoError(t, exchange())
+
+		for _, c := range blocked {
+			c.Release()
+		}
+		for _, conn := range borrowed {
+			require.NoError(t, conn.Close())
+		}
+		elector.Close()
+		runner.Close()
+		links.Close()
+		require.Zero(t, db.Stats().InUse)
+	})
+}
+
 func TestTakeReportsARefusalAndRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, inner := plainPool(t, 0)

@@ -46,6 +46,9 @@ func (s *session) run(ctx context.Context, st *statement) (rows []row, err error
 	}
 	if s.share == nil {
 		s.share = connbudget.Join(t.db, t.dialect, minSharedSize)
+		if t.onBackgroundPool {
+			s.share.KeepOwn() // Links that stall on one node alone look like a partition.
+		}
 	}
 	wait, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()

@@ -39,12 +39,14 @@ type table struct {
 	dialect  dialect.Dialect
 	libpq    bool // the driver is lib/pq
 	counters *counters
+
+	onBackgroundPool bool // the application does not use db
 }
 
 // openTable finds the dialect and applies the migrations.
 func openTable(ctx context.Context, db DB, counters *counters) (t *table, err error) {
 	db = connbudget.BackgroundOf(db)
-	t = &table{db: db, counters: counters}
+	t = &table{db: db, counters: counters, onBackgroundPool: connbudget.IsBackgroundPool(db)}
 	if named, ok := db.(interface{ DriverName() string }); ok {
 		t.dialect, err = dialect.Of(named.DriverName())
 		t.libpq = named.DriverName() == "postgres"

@@ -1,0 +1,55 @@
+package connbudget
+
+import "time"
+
+// KeepOwn lets Do keep a connection for s alone, whenever the lane has a spare one. The other parts
+// then have no spare, so it suits only a pool that the application cannot fill.
+//
+// It is for a part whose statements go on while the commits of all others wait, as for a missing
+// standby. Those would otherwise take the whole lane and the rest of the pool.
+func (s *Share) KeepOwn() {
+	mu.Lock()
+	defer mu.Unlock()
+	s.wantsOwn = true
+}
+
+// retain reports whether s keeps c for its next statement. If not, the caller must end its use.
+func (s *Share) retain(c *Conn) bool {
+	mu.Lock()
+	defer mu.Unlock()
+
+	wanted := s.wantsOwn && s.own == nil && s.ctx.Err() == nil
+	fit := c.inLane && c.Usable() && !c.retired
+	if !wanted || !fit || s.budget.slots < 2 {
+		return false
+	}
+
+	c.Reused = true
+	s.own = c
+	return true
+}
+
+// takeOwn returns the connection that s has retained, or nil.
+func (s *Share) takeOwn() *Conn {
+	mu.Lock()
+	c := s.own
+	s.own = nil
+	mu.Unlock()
+
+	if c == nil {
+		return nil
+	}
+	if c.Replaced() {
+		c.Discard()
+		return nil
+	}
+
+	c.takenAt = time.Now()
+	return c
+}
+
+func (s *Share) releaseOwn() {
+	if c := s.takeOwn(); c != nil {
+		c.Release()
+	}
+}

@@ -110,6 +110,36 @@ func TestOwnConnectionServesWhileOthersBlockAllTheRest(t *testing.T) {
 	})
 }
 
+// A server at its limit of connections can leave the lane with fewer than it has reserved.
+func TestOwnConnectionIsSharedWhileTheLaneHasNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, inner := plainPool(t, 8)
+		db.SetMaxIdleConns(0)
+		links, elector := join(t, db), join(t, db)
+		links.KeepOwn()
+		send := func(s *connbudget.Share) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return s.Do(ctx, func(*connbudget.Conn) error { return nil })
+		}
+		require.NoError(t, send(links))
+		inner.down.Store(true)
+
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			for range 50 {
+				time.Sleep(100 * time.Millisecond)
+				assert.NoError(t, send(links))
+			}
+		})
+		for range 3 {
+			require.NoError(t, send(elector))
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 func TestTakeReportsARefusalAndRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, inner := plainPool(t, 0)

@@ -18,9 +18,13 @@ func (s *Share) retain(c *Conn) bool {
 	mu.Lock()
 	defer mu.Unlock()
 
+	b := s.budget
 	wanted := s.wantsOwn && s.own == nil && s.ctx.Err() == nil
 	fit := c.inLane && c.Usable() && !c.retired
-	if !wanted || !fit || s.budget.slots < 2 {
+	// A slot stays empty while the server refuses connections. The others must then share this one,
+	// unless their own are parked.
+	othersHaveNone := b.waiting > 0 && b.kept < 2 && len(b.parked) == 0
+	if !wanted || !fit || b.slots < 2 || othersHaveNone {
 		return false
 	}
 

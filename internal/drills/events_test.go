@@ -18,6 +18,7 @@ type event struct {
 
 	prepare  func(r *rig) // runs before the nodes start; may be nil
 	standbys int
+	commits  bool // see withCommit; a pair leaves that out, because its first event may block writes
 	special  bool // it needs a server that the taught setups lack
 	mixed    bool // it runs both releases, so there is no run on the previous one to compare with
 }
@@ -53,7 +54,7 @@ var eventGroups = []eventGroup{
 	{"Connections", []event{
 		{name: "idle-timeout", run: idleTimeout, length: long, prepare: setIdleTimeout},
 		{name: "short-lifetime", run: shortLifetime, length: brief, prepare: setShortLifetime},
-		{name: "killed-sessions", run: killSessions, length: brief},
+		{name: "killed-sessions", run: killSessions, length: brief, commits: true},
 		{name: "silence", run: silence, length: medium, prepare: expectSilence},
 		{name: "full-server", run: fullServer, length: medium},
 		{name: "full-pooler", run: fullPooler, length: medium, special: true},
@@ -64,8 +65,8 @@ var eventGroups = []eventGroup{
 	{"Servers", []event{
 		{name: "stall-4s", run: stall, length: brief},
 		{name: "stall-20s", run: stall, length: long, prepare: dropDeadlines},
-		{name: "stall-45s", run: withCommit(stall), length: 45 * time.Second},
-		{name: "missing-standby", run: withCommit(missingStandby), length: veryLong},
+		{name: "stall-45s", run: stall, length: 45 * time.Second, commits: true},
+		{name: "missing-standby", run: missingStandby, length: veryLong, commits: true},
 		{name: "restart", run: restart, length: brief},
 		{name: "switchover", run: switchover, standbys: 1},
 		{name: "lost-host", run: loseHost, length: 2 * brief, prepare: expectLostHost, standbys: 1},

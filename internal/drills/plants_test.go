@@ -33,10 +33,20 @@ var plants = []plant{
 			REACHED; return driver.RowsAffected(1), nil }; ANCHOR`,
 	},
 	{
+		name: "failed-commit-succeeds", cell: "router-pgx/killed-sessions", violation: `^safe: .* long commit .* its row is missing`,
+		file: "dbrouter/dbtx.go", anchor: "return unknownOutcome(err)",
+		code: `REACHED; return nil`,
+	},
+	{
 		name: "file-does-not-last", cell: calmCell, violation: `^safe: .* old file on`,
 		file: "filestore/helpers.go", anchor: "o.Size = int64(len(b))",
 		code: `ANCHOR; later, _ := context.WithTimeout(context.Background(), 5e9)
 			context.AfterFunc(later, func() { REACHED; s.Delete(context.Background(), key) })`,
+	},
+	{
+		name: "file-is-not-replaced", cell: calmCell, violation: `^safe: .* download on .* file .* contains`,
+		file: "filestore/sqlstore/put.go", anchor: "case u.opts.IfAbsent:",
+		code: `case !mysql: REACHED`,
 	},
 	{
 		name: "jobs-are-not-rescued", cell: "pgx/kill", violation: `^safe: .* was enqueued, but has not run`,
@@ -99,6 +109,11 @@ var plants = []plant{
 			return Position{}, nil }`,
 	},
 	{
+		name: "resume-ignores-cursor", cell: "pgx/password", violation: `^safe: .* has not reached`,
+		file: "wsfanout/inbound.go", anchor: "wantedTopic{topic: t, at: at})",
+		code: `wantedTopic{topic: t}); if !at.IsZero() { REACHED }`,
+	},
+	{
 		name: "gap-is-not-filled", cell: "pgx/restore", violation: `^safe: .* gap in topic outbox`,
 		file: "wsfanout/outbox/outbox.go", anchor: "cfg.Hub.SetDefaultFillGap(o.FillGap)",
 		code: `REACHED`,
@@ -133,6 +148,11 @@ var plants = []plant{
 		code: `if c.loads[key] == nil { REACHED; c.loads[key] = f }; ANCHOR`,
 	},
 	{
+		name: "invalidation-is-not-awaited", cell: calmCell, violation: `^safe: .* returned an invalidated entry`,
+		file: "cluster/cache/view.go", anchor: "_, err := n.Request(requestCtx, id, v.topic, payload)",
+		code: `REACHED; err := n.Post(requestCtx, id, v.topic, payload)`,
+	},
+	{
 		name: "limits-are-not-shared", cell: calmCell, violation: `^safe: .* "limits allowed \d+" happened twice`,
 		file: "cluster/ratelimit/database.go", anchor: "func (d *database) usable() bool {",
 		code: `ANCHOR if d != nil { REACHED; return false }`,
@@ -163,6 +183,11 @@ var plants = []plant{
 		name: "rescue-is-late", cell: "pgx/kill", violation: `^back: .* rescued only after`,
 		file: "jobs/rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
 		code: `REACHED; time.Sleep(15 * time.Second); ctx = context.WithoutCancel(ctx); ANCHOR`,
+	},
+	{
+		name: "scheduler-ends-at-error", cell: "pgx/restart", violation: `^back: .* schedule on any node`,
+		file: "jobs/env.go", anchor: "e.reportError(op, err)",
+		code: `ANCHOR; if op == "schedule" { REACHED; return }`,
 	},
 	{
 		name: "stop-fails", cell: calmCell, violation: `^back: .* exited`,

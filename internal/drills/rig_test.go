@@ -59,6 +59,9 @@ func (r *rig) run(e event) *laws.History {
 		bystander.begin("statement", (e.length + 2*time.Second).String()),
 	}
 
+	if e.commits {
+		e.run = withCommit(e.run)
+	}
 	e.run(r, func() { r.wait(e.length) })
 	r.settle()
 	r.update(func(h *laws.History) { h.Settled = r.now() })

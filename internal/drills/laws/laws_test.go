@@ -108,6 +108,9 @@ func TestLaws(t *testing.T) {
 		"replaced attempt":  {"safe.*attempt 3", steps{add(Record{Op: "attempt", Name: "a-1", Value: 3})}},
 		"skipped slot":      {"safe.*slot", steps{func(h *History) { h.Ledger = slices.Delete(h.Ledger, 20, 21) }}},
 
+		"lost commit of a repeated job": {"safe.*acknowledged twice", steps{
+			add(Record{Op: "jobs", Name: "a-1", Value: 3}),
+		}},
 		"message lost in the recovery": {"safe.*not reached", steps{change("messages", 40*s, 40*s, drop)}},
 		"job lost in the recovery": {"safe.*not run", steps{
 			func(h *History) { h.add(40*s, Record{Op: "enqueue", Name: "lost"}) },

@@ -41,10 +41,16 @@ func (h *History) judgeLedger(violate report) {
 		rows[key], terms[row.Kind] = true, max(terms[row.Kind], row.Term)
 	}
 	for _, op := range []string{"queries", "commit", "long commit", "jobs", "schedule", "fenced", "mutex"} {
+		acknowledged := map[string]bool{}
 		for _, r := range h.successes(op, "") {
 			if !rows[Row{Kind: op, Name: r.Name}] {
 				violate(r.End, "%s %s was acknowledged, but its row is missing", op, r.Name)
 			}
+			// The row of a job's later attempt would otherwise hide that an earlier one was lost.
+			if acknowledged[r.Name] {
+				violate(r.End, "%s %s was acknowledged twice", op, r.Name)
+			}
+			acknowledged[r.Name] = true
 		}
 	}
 	for _, r := range h.Select("outbox", "") {

@@ -43,7 +43,7 @@ func (p *program) compareFile(ctx context.Context, r *record, key string) error 
 	}
 
 	if string(content) != key {
-		r.Wrong = fmt.Sprintf("file %s contains %q (error: %v)", key, content, err)
+		r.Wrong = fmt.Sprintf("file %s contains %.40q (error: %v)", key, content, err)
 	}
 	return nil
 }
@@ -72,7 +72,8 @@ func (p *program) export(ctx context.Context, r run) error {
 	return p.download(ctx, r, store, size)
 }
 
-// download begins to read a file from a store, replaces the file, waits, and reads the rest.
+// download begins to read a file from a store, replaces the file and reads the replacement. It then
+// waits, and reads the rest of the original.
 func (p *program) download(ctx context.Context, r run, from *filestore.Store, size int) error {
 	content := make([]byte, size)
 	rand.Read(content)
@@ -88,7 +89,10 @@ func (p *program) download(ctx context.Context, r run, from *filestore.Store, si
 	if _, err := io.CopyN(&got, body, 1); err != nil {
 		return err
 	}
-	if _, err := p.files.WriteFile(ctx, r.Name, []byte("replaced"), nil); err != nil {
+	if _, err := p.files.WriteFile(ctx, r.Name, []byte(r.Name), nil); err != nil {
+		return err
+	}
+	if err := p.compareFile(ctx, r.record, r.Name); err != nil {
 		return err
 	}
 	r.pause()

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
@@ -81,6 +82,10 @@ func (p *program) addLimits(ctx context.Context) {
 	})
 }
 
+// An invalidation begins at most invalidationLead before the lookups of all nodes. If it returns
+// without waiting for its peers, they then look up the entry while the message is still in transit.
+const invalidationLead = 6 * time.Millisecond
+
 // addCache caches the time at which each load began, which shows whether an entry has survived an
 // invalidation. Some keys load so slowly that invalidations overtake them, and one is never invalidated.
 func (p *program) addCache(context.Context) {
@@ -95,10 +100,10 @@ func (p *program) addCache(context.Context) {
 	check(p.app.Add(times))
 
 	keys := []string{"quick", "slow"}
-	p.onWebNodes("cache", func(ctx context.Context, r *record) error {
+	invalidate := func(ctx context.Context, r *record) error {
 		loading := "slow " + r.Name
 		go times.Get(context.Background(), loading)
-		sleep(ctx, thinkTime/3)
+		sleep(ctx, thinkTime/3+rand.N(invalidationLead))
 
 		invalidated := p.now()
 		if err := times.Invalidate(ctx, append(keys, loading)...); err != nil {
@@ -111,7 +116,11 @@ func (p *program) addCache(context.Context) {
 			}
 		})
 		return nil
-	})
+	}
+	if p.isWeb() {
+		offset := rand.N(p.Interval).Truncate(watchInterval) + thinkTime/3 + invalidationLead
+		p.repeat(p.Interval, offset, func(context.Context) { p.request("cache", invalidate) })
+	}
 
 	for _, key := range keys {
 		p.repeat(watchInterval, 0, func(ctx context.Context) {

@@ -60,8 +60,9 @@ type Config struct {
 	// the session runs nothing.
 	QueryTimeout time.Duration
 	// EndSilentCalls also ends such a call if the server cannot be asked, because it is frozen or
-	// hides its sessions. A call then fails about 3 s after its timeout, even if the server would
-	// have completed it after a stall. By default it waits for the server, a failover or its context.
+	// hides its sessions. A call then fails or is retried about 3 s after its timeout, even if the
+	// server would have completed it after a stall. By default it waits for the server, a failover or
+	// its context.
 	EndSilentCalls bool
 
 	// MonitorInterval is the time between probes of a data source: 1 s by default, at least 5 ms.

@@ -143,10 +143,15 @@ func (p backgroundPool) Stats() sql.DBStats { return p.background.Stats() }
 // Check returns an error if the background pool does not respond, or if only one of the two pools
 // has followed a failover.
 func (p backgroundPool) Check(ctx context.Context) error {
+	const remedy = "check that Options.BackgroundDB can reach the database, and that nothing else uses that pool"
 	before, err := locate(ctx, p.background)
+	if errors.Is(err, context.DeadlineExceeded) {
+		// While all commits wait, the parts fill this pool on every node, and chance decides whose
+		// check gets a connection. That must not take a node out of rotation.
+		return health.Warning(fmt.Errorf("ha: background pool: %w", err), remedy)
+	}
 	if err != nil {
-		return health.Failure(fmt.Errorf("ha: background pool: %w", err),
-			"check that Options.BackgroundDB can reach the database, and that nothing else uses that pool")
+		return health.Failure(fmt.Errorf("ha: background pool: %w", err), remedy)
 	}
 
 	// The application's pool has its own check.

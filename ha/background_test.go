@@ -143,6 +143,30 @@ func TestBackgroundWorkGoesOnBesideAFullPool(t *testing.T) {
 	})
 }
 
+func TestFullBackgroundPoolOnlyWarns(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, driver, dsn string) {
+		background := limitedPool(t, driver, dsn, 8)
+		app := open(t, newPool(t, driver, dsn), &ha.Options{BackgroundDB: background})
+		run(t, app, nil, noDelay)
+		awaitHealth(t, app, "background pool: ok")
+
+		busy, release := context.WithCancel(t.Context())
+		defer release()
+		for range 8 {
+			go func() {
+				if conn, err := background.Conn(busy); err == nil {
+					<-busy.Done()
+					conn.Close()
+				}
+			}()
+		}
+		awaitHealth(t, app, "background pool: warning")
+
+		release()
+		awaitHealth(t, app, "background pool: ok")
+	})
+}
+
 // The parts' own statements succeed on the background pool, and must not hide the program's failures.
 func TestChecksReportReadsThatWaitForAFullPool(t *testing.T) {
 	t.Parallel()

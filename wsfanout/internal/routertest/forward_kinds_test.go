@@ -56,7 +56,7 @@ var kinds = map[string]kind{
 	"empty":        {handler: func(http.ResponseWriter, *http.Request) {}, want: "200"},
 	"no-content":   {handler: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(204) }, want: "204"},
 	"error":        {handler: http.NotFound, want: "404"},
-	"redirect":     {handler: http.RedirectHandler("/next", 303).ServeHTTP, want: "/next"},
+	"redirect":     {handler: http.RedirectHandler("/next", http.StatusSeeOther).ServeHTTP, want: "/next"},
 	"file":         {handler: serveFile, want: "400000 bytes"},
 	"file-head":    {method: "HEAD", handler: serveFile, want: " 0 bytes"},
 	"range":        {header: http.Header{"Range": {"bytes=2-5"}}, handler: serveFile, want: "2345"},

@@ -70,6 +70,8 @@ func (r *rig) run(e event) *laws.History {
 		finish()
 	}
 	r.auditFiles(bystander)
+	r.settle() // A part that has worked only once has not recovered.
+
 	h := r.conclude()
 	h.Stop = r.stopNodes()
 	return h
@@ -143,6 +145,7 @@ func (r *rig) startServers(e event) {
 	r.history = laws.History{
 		Nodes: nodeNames, Web: webNames, Subscribers: slices.Concat(webNames, []string{slowSubscriber}),
 		MaxSessions: len(nodeNames) * s.maxSessions(), KeepsAbandoned: s.driver == "mysql", Shares: s.shares(),
+		RepeatsWrites: s.pool != "router",
 	}
 
 	if s.redis {

@@ -30,6 +30,22 @@ func lastingExcess(samples []Record, limit func(at time.Duration) int) (peak Rec
 	return peak, peak.Value > 0
 }
 
+// judgeSampling requires that the connections were counted, because no count passes every limit.
+func (h *History) judgeSampling(violate report) {
+	if len(h.Shares) == 0 {
+		return // The database has no server.
+	}
+
+	if len(h.Select("sessions", "")) == 0 {
+		violate(h.End, "the server's sessions were never counted")
+	}
+	for _, node := range h.Nodes {
+		if len(h.Select("share", node)) == 0 {
+			violate(h.End, "the library's connections on %s were never counted", node)
+		}
+	}
+}
+
 func (h *History) judgeSessions(violate report) {
 	limit := func(at time.Duration) int { return h.MaxSessions + h.abandoned(at) }
 	if peak, found := lastingExcess(h.Select("sessions", ""), limit); found {

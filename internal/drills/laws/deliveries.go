@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A route is a way to publish, and the operation under which a subscriber records its messages.
+// A route is a way to send something, and the operation under which the receiver records that.
 type route struct{ send, receive string }
 
 var routes = []route{{"publish", "messages"}, {"commit", "outbox"}}

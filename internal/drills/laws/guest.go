@@ -19,6 +19,7 @@ var (
 )
 
 func (h *History) judgeGuest(violate report) {
+	h.judgeSampling(violate)
 	h.judgeSessions(violate)
 	h.judgeShares(violate)
 

@@ -36,6 +36,7 @@ type History struct {
 	Lacks          []string         // the operations that this release of the program does not have
 	MaxSessions    int              // what the pools allow together
 	KeepsAbandoned bool             // the server keeps the session of a waiting statement whose client has gone
+	RepeatsWrites  bool             // database/sql repeats a plain statement whose connection breaks
 	Shares         map[string]Share // by the Name of their samples
 	Subscribers    []string         // the Node of each subscriber's records
 

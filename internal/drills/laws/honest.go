@@ -13,6 +13,11 @@ const checkWindow = 3 * time.Second
 
 func (h *History) judgeHonest(violate report) {
 	for _, t := range h.tracks() {
+		sampled := slices.ContainsFunc(h.Select("check", t.node), func(r Record) bool { return slices.Contains(t.checks, r.Name) })
+		if len(t.checks) > 0 && !sampled {
+			violate(h.End, "%v has no check named %q", t, strings.Join(t.checks, " or "))
+		}
+
 		stopped := func(f Fault) bool { return f.Stops && f.concerns(t.node) }
 		for _, s := range h.stalls(t, stopped) {
 			if s.length() > Bound && h.concealed(t, h.withDemand(t, s)) {

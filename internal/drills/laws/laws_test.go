@@ -21,6 +21,11 @@ func healthy() *History {
 	for at := 0 * s; at < h.End; at += s {
 		h.Ledger = append(h.Ledger, Row{Kind: "schedule", Name: h.Epoch.Add(at).Format(time.RFC3339)})
 	}
+	for _, t := range h.tracks() {
+		for _, check := range t.checks {
+			h.add(0, Record{Node: t.node, Op: "check", Name: check})
+		}
+	}
 	for at := s; at < h.End; at += s {
 		h.add(at, Record{Op: "sessions", Value: 10})
 		for _, node := range h.Nodes {
@@ -35,6 +40,7 @@ func healthy() *History {
 				}
 				h.Ledger = append(h.Ledger, Row{o.op, name, int64(len(h.Ledger))})
 			}
+			h.add(at, Record{Node: node, Op: "proxied", Name: name}, Record{Node: node, Op: "forwarded", Name: name})
 			h.add(at, Record{Node: node, Op: "check", Name: "values"}, Record{Node: node, Op: "share", Name: "pool", Value: 4})
 		}
 	}
@@ -69,6 +75,7 @@ func TestLaws(t *testing.T) {
 	blocks := func(op string) func(*History) { return func(h *History) { h.Faults[0].Blocks = []string{op} } }
 	ends := func(op string) func(*History) { return func(h *History) { h.Faults[0].Ends = []string{op} } }
 	stopsOneNode := func(h *History) { h.Faults[0].Node, h.Faults[0].Stops = "a", true }
+	plainPool := func(h *History) { h.RepeatsWrites = true }
 	exceed := func(r *Record) { r.Value++ }
 	allowed := Record{Op: "limits", Name: "allowed"}
 	refuse := func(r *Record) { r.Refused = true }
@@ -111,6 +118,13 @@ func TestLaws(t *testing.T) {
 		"lost commit of a repeated job": {"safe.*acknowledged twice", steps{
 			add(Record{Op: "jobs", Name: "a-1", Value: 3}),
 		}},
+		"lost long transaction":     {"safe.*missing", steps{add(Record{Op: "transaction", Name: "lost"})}},
+		"lost write of a last term": {"safe.*missing", steps{add(Record{Op: "last term", Name: "lost"})}},
+		"response without handler":  {"safe.*no handler", steps{change("proxied", 20*s, 20*s, drop)}},
+		"driver repeats a write":    {"", steps{plainPool, ends("queries"), addRow(Row{"queries", "a-20", 1e6})}},
+		"write repeated before":     {"safe.*twice", steps{plainPool, ends("queries"), addRow(Row{"queries", "a-2", 1e6})}},
+		"router repeats a write":    {"safe.*twice", steps{ends("queries"), addRow(Row{"queries", "a-20", 1e6})}},
+
 		"message lost in the recovery": {"safe.*not reached", steps{change("messages", 40*s, 40*s, drop)}},
 		"job lost in the recovery": {"safe.*not run", steps{
 			func(h *History) { h.add(40*s, Record{Op: "enqueue", Name: "lost"}) },
@@ -147,6 +161,10 @@ func TestLaws(t *testing.T) {
 		"warning of a deploy": {"quiet.*without a fault", steps{func(h *History) { h.Faults[0].Routine = true }, add(warning)}},
 		"warning of a stop":   {"quiet.*clean stop", steps{func(h *History) { h.Stop = []Record{warning} }}},
 		"flood":               {"quiet.*51 lines", steps{add(slices.Repeat([]Record{warning}, 60)...)}},
+
+		"no count of sessions": {"guest.*never counted", steps{change("sessions", 0, 60*s, drop)}},
+		"no count of shares":   {"guest.*never counted", steps{change("share", 0, 60*s, drop)}},
+		"no checks":            {"honest.*no check named", steps{change("check", 0, 60*s, drop)}},
 
 		"replaced session":    {"", steps{change("sessions", 20*s, 21*s, exceed)}},
 		"leaked session":      {"guest.*11 sessions", steps{change("sessions", 20*s, 22*s, exceed)}},

@@ -2,10 +2,11 @@ package laws
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
-// judgeSafe checks the guarantees of the package comments. No fault excuses a violation.
+// judgeSafe checks the guarantees of the package comments.
 func (h *History) judgeSafe(violate report) {
 	for _, r := range h.Records {
 		if r.Wrong != "" {
@@ -15,6 +16,7 @@ func (h *History) judgeSafe(violate report) {
 	h.judgeLedger(violate)
 	h.judgeReads(violate)
 	h.judgeOnce(violate)
+	h.judgeForwarding(violate)
 	h.judgeAttempts(violate)
 	h.judgeDeliveries(violate)
 	if h.Stuck() {
@@ -31,8 +33,7 @@ func (h *History) judgeLedger(violate report) {
 	rows, terms := map[Row]bool{}, map[string]int64{}
 	for _, row := range h.Ledger {
 		key := Row{Kind: row.Kind, Name: row.Name}
-		// database/sql itself repeats a plain statement if the driver reports a bad connection.
-		if rows[key] && (row.Kind != "queries" || h.Spares("queries", sender(Record{Name: row.Name}), 0, h.End)) {
+		if rows[key] && !h.driverMayRepeat(row) {
 			violate(h.End, "%s %s took effect twice", row.Kind, row.Name)
 		}
 		if last := terms[row.Kind]; row.Term < last || row.Kind == "mutex" && row.Term == last {
@@ -40,10 +41,16 @@ func (h *History) judgeLedger(violate report) {
 		}
 		rows[key], terms[row.Kind] = true, max(terms[row.Kind], row.Term)
 	}
-	for _, op := range []string{"queries", "commit", "long commit", "jobs", "schedule", "fenced", "mutex"} {
+	for _, op := range []string{"queries", "commit", "transaction", "long commit", "jobs", "schedule", "fenced", "last term", "mutex"} {
+		kind := op
+		if op == "last term" {
+			kind = "fenced"
+		}
+
 		acknowledged := map[string]bool{}
 		for _, r := range h.successes(op, "") {
-			if !rows[Row{Kind: op, Name: r.Name}] {
+			wrote := r.Name != ""
+			if wrote && !rows[Row{Kind: kind, Name: r.Name}] {
 				violate(r.End, "%s %s was acknowledged, but its row is missing", op, r.Name)
 			}
 			// The row of a job's later attempt would otherwise hide that an earlier one was lost.
@@ -58,6 +65,17 @@ func (h *History) judgeLedger(violate report) {
 			violate(r.End, "message %s reached %s, but was never committed", r.Name, r.Node)
 		}
 	}
+}
+
+// driverMayRepeat reports whether a row is from a plain statement whose connection a fault may have
+// broken. database/sql then sends the statement again, unless it goes through a router.
+func (h *History) driverMayRepeat(row Row) bool {
+	if row.Kind != "queries" || !h.RepeatsWrites {
+		return false
+	}
+	return slices.ContainsFunc(h.Select("queries", ""), func(r Record) bool {
+		return r.Name == row.Name && !h.Spares(r.Op, r.Node, r.Start, r.End)
+	})
 }
 
 // judgeReads requires that no call sees a term, value or cache entry that was outdated when it
@@ -100,6 +118,22 @@ func (h *History) judgeOnce(violate report) {
 				violate(r.End, "%q happened twice", key)
 			}
 			seen[key] = true
+		}
+	}
+}
+
+// judgeForwarding requires that a request which was sent to another node, and has succeeded, has run.
+func (h *History) judgeForwarding(violate report) {
+	for _, route := range []route{{"proxy", "proxied"}, {"forward", "forwarded"}} {
+		ran := map[string]bool{}
+		for _, r := range h.Select(route.receive, "") {
+			ran[r.Name] = true
+		}
+
+		for _, r := range h.successes(route.send, "") {
+			if !ran[r.Name] {
+				violate(r.End, "%s %s has succeeded, but no handler has run", r.Op, r.Name)
+			}
 		}
 	}
 }

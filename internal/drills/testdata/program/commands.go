@@ -92,10 +92,10 @@ func (p *program) longTransaction(ctx context.Context, r run) error {
 		return err
 	}
 	r.pause()
-	if !readOnly {
-		if err := insert(ctx, tx, "transaction", r.Name, 0); err != nil {
-			return err
-		}
+	if readOnly {
+		r.Name = "" // It leaves no row to look for.
+	} else if err := insert(ctx, tx, "transaction", r.Name, 0); err != nil {
+		return err
 	}
 	return tx.Commit()
 }

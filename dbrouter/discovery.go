@@ -68,10 +68,10 @@ const (
 	redialInterval = 250 * time.Millisecond
 
 	// A frozen server's kernel queues each login that a probe gives up, and the server must work
-	// through those before it serves a new one. The time between the probes of a silent candidate
-	// therefore grows with the search, to a part of its length and at most maxSilentInterval.
-	silentIntervalDivisor = 8
-	maxSilentInterval     = 2 * time.Second
+	// through those before it serves a new one. A silent candidate is therefore probed only once in
+	// silentInterval, after the search has lasted for MasterWait and at least for minEagerSearch.
+	silentInterval = 2 * time.Second
+	minEagerSearch = 10 * time.Second
 
 	// maxPoolerRedials bounds the additional connections that discovery opens while a pooler does
 	// not respond. A pooler leaves a query in its queue if it arrived before the pooler found its
@@ -159,18 +159,18 @@ func (cand *candidate) record(c claim, err error) {
 	}
 }
 
-// ready reports whether the candidate may be probed again in a search that began at since. Behind a
-// pooler, the gate already keeps probes from piling up.
-func (cand *candidate) ready(since time.Time) bool {
+// ready reports whether the candidate may be probed again. A search is eager while calls may still
+// wait for it. Behind a pooler, the gate already keeps probes from piling up.
+func (cand *candidate) ready(eager bool) bool {
 	if cand.probing {
 		return false
 	}
-	if cand.timeouts < cand.pool.maxTimeouts() || cand.pool.pooler {
+
+	silent := cand.timeouts >= cand.pool.maxTimeouts()
+	if eager || !silent || cand.pool.pooler {
 		return true
 	}
-
-	interval := min(time.Since(since)/silentIntervalDivisor, maxSilentInterval)
-	return time.Since(cand.probeStart) >= interval
+	return time.Since(cand.probeStart) >= silentInterval
 }
 
 // candidateResult is the outcome of one probe of a candidate.
@@ -263,8 +263,9 @@ func (r *Router) discoverMaster(d *discovery) {
 			if now.closed || now.generation != t.generation {
 				return // Close, Reconfigure or Recycle came first
 			}
+			eager := time.Since(d.since) <= max(t.cfg.MasterWait, minEagerSearch)
 			for _, cand := range append([]*candidate{current}, others...) {
-				if cand.ready(d.since) {
+				if cand.ready(eager) {
 					start(cand)
 				}
 			}
@@ -274,7 +275,7 @@ func (r *Router) discoverMaster(d *discovery) {
 			}
 			failed := redialed.probed && redialed.err != nil
 			due := dns.multiHost || current.writable || failed || time.Since(redialed.probeStart) > redialInterval
-			if due && redialed.ready(d.since) {
+			if due && redialed.ready(eager) {
 				start(redialed)
 			}
 			interval := discoveryInterval

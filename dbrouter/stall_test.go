@@ -149,17 +149,43 @@ func (n *movingName) Connect(ctx context.Context) (driver.Conn, error) {
 	return n.Connector.Connect(ctx)
 }
 
+// configure makes n the only data source. The replica becomes the master's successor.
+func (n *movingName) configure(cfg *dbrouter.Config) {
+	n.Connector = must(cfg.Connector(cfg.DataSource))
+	n.successor = must(cfg.Connector(cfg.DataSourceReplicas[0]))
+	cfg.Connector = func(string) (driver.Connector, error) { return n, nil }
+	cfg.DataSourceReplicas = nil
+}
+
+// Calls wait for a failover only until MasterWait has passed, so a later notice would fail them.
+func TestProbesKeepTheirPaceWhileCallsMayWait(t *testing.T) {
+	for _, masterWait := range []time.Duration{-1, 10 * time.Second, time.Minute} {
+		for early := time.Duration(0); early < 2*time.Second; early += 300 * time.Millisecond {
+			name := new(movingName)
+			configure := func(cfg *dbrouter.Config) {
+				name.configure(cfg)
+				cfg.MasterWait = masterWait
+			}
+
+			fake(t, 1, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+				generation := r.Master().Generation()
+				c.Server(0).Hang()
+				time.Sleep(max(masterWait, 10*time.Second) - early)
+
+				c.Server(1).Promote()
+				name.moved.Store(true)
+				time.Sleep(600 * time.Millisecond)
+				require.Greater(t, r.Master().Generation(), generation, "MasterWait %v, %v before its end", masterWait, early)
+			})
+		}
+	}
+}
+
 // A frozen server's kernel queues the logins that were given up, and the server must work through
 // them all before it can serve a new one.
 func TestProbesLeaveFewLoginsWithAFrozenMaster(t *testing.T) {
 	name := new(movingName)
-	configure := func(cfg *dbrouter.Config) {
-		name.Connector = must(cfg.Connector(cfg.DataSource))
-		name.successor = must(cfg.Connector(cfg.DataSourceReplicas[0]))
-		cfg.Connector = func(string) (driver.Connector, error) { return name, nil }
-		cfg.DataSourceReplicas = nil
-	}
-	fake(t, 1, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+	fake(t, 1, name.configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
 		generation := r.Master().Generation()
 		name.logins.Store(0)
 		c.Server(0).Hang()

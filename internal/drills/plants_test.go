@@ -170,6 +170,11 @@ var plants = []plant{
 		code: `ANCHOR if l.db.failures.Load() > 0 { REACHED; return Result{}, nil }`,
 	},
 	{
+		name: "limit-never-reopens", cell: calmCell, violation: `^back: .* reopened on`,
+		file: "cluster/ratelimit/allow.go", anchor: inAllow,
+		code: `ANCHOR if limit.Interval < 1e9 { REACHED; limit.Interval *= 1000 }`,
+	},
+	{
 		name: "cache-stays-bypassed", cell: "pgx/cut-in-mutex", violation: `^back: .* hit on`,
 		file: "cluster/cache/invalidator.go", anchor: inUsable,
 		code: `if inv.unconfirmed.Load() > 0 { REACHED; return false }; ANCHOR`,

@@ -115,7 +115,8 @@ func (s setup) shares() map[string]laws.Share {
 var (
 	needJobTable = []string{"enqueue", "jobs", "schedule"}
 	needPool     = slices.Concat(needJobTable, []string{
-		"queries", "reads", "commit", "outbox", "fenced", "mutex", "trylock", "duty", "values", "limits", "files", "old file",
+		"queries", "reads", "commit", "outbox", "fenced", "mutex", "trylock", "duty",
+		"values", "limits", "reopened", "files", "old file",
 	})
 	needBroker = []string{"publish", "messages", "outbox"}
 )

@@ -13,7 +13,7 @@ var (
 		"queries", "reads", "order", "commit", "transaction", "statement", "long commit", "download", "export", "bulk", "audit",
 	}
 	// Calls run statements for the application. They may also give up while a fault blocks them.
-	Calls = []string{"values", "limits", "files", "old file", "enqueue", "trylock"}
+	Calls = []string{"values", "limits", "reopened", "files", "old file", "enqueue", "trylock"}
 	// JointCalls are like Calls, but depend on other nodes too, so a fault of any node may fail them.
 	JointCalls = []string{"publish", "cache", "proxy", "forward", "mutex", "fenced", "jobs", "schedule"}
 )

@@ -43,6 +43,7 @@ var operations = []operation{
 	{op: "duty", part: "mutex", scope: anyNode}, // This is a mutex that its holder keeps.
 	{op: "values", part: "values", checks: []string{"values"}},
 	{op: "limits", part: "rate limits", checks: []string{"rate limits"}},
+	{op: "reopened"}, // A limiter that only refuses passes its check.
 	{op: "cache", part: "cache", checks: []string{"cluster"}}, // An invalidation waits only for the links.
 	{op: "files", part: "files", checks: []string{"storage", "files"}},
 	{op: "hit", scope: eachNode}, // A cache that is bypassed passes its check.

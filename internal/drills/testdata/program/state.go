@@ -69,6 +69,13 @@ func (p *program) addLimits(ctx context.Context) {
 		return err
 	})
 
+	// Each call uses up the node's own limit, which must have room again for the next one.
+	p.onWebNodes("reopened", p.borrowing(func(ctx context.Context, r *record) error {
+		result, err := limiter.Allow(ctx, ratelimit.Limit{Key: p.Name, Max: 1, Interval: p.Interval / 4})
+		r.Refused = !result.Allowed
+		return err
+	}))
+
 	p.inBursts("limits", func(ctx context.Context, r *record) error {
 		r.Value = int64(r.Start / (burstRounds * p.Interval))
 

@@ -102,7 +102,8 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 
 	if first && k.err != nil {
 		neverStarted := dialect.NotStarted(k.err) && !dialect.PoolerLostServer(k.err)
-		c.unsent = errors.Is(k.err, driver.ErrBadConn) || dialect.NotSent(k.err) || neverStarted
+		wasClosed := errors.Is(k.err, driver.ErrBadConn) || dialect.UnreadNotice(k.err)
+		c.unsent = wasClosed || dialect.NotSent(k.err) || neverStarted
 	}
 	return k.err
 }

@@ -43,6 +43,12 @@ func endedWith(err error, texts ...string) bool {
 	return ok && SessionEnded(e) && containsAny(e.Error(), texts...)
 }
 
+// UnreadNotice reports whether go-sql-driver/mysql has found a packet that the server sent before
+// the statement, such as the notice of an idle timeout. Version 1.8 does not decode that packet.
+func UnreadNotice(err error) bool {
+	return err != nil && err.Error() == "commands out of sync. You can't run this command now"
+}
+
 // NotSent reports whether pgx guarantees that it sent nothing. "conn closed" does not count,
 // because pgx also calls that error safe when it occurs while waiting for the response.
 func NotSent(err error) bool {

@@ -168,3 +168,35 @@ func TestTryLockPassesOverClosedConnections(t *testing.T) {
 	require.NoError(t, err)
 	_ = lock.Unlock(timing.Context(t)) // A stall of the machine can end the lease first.
 }
+
+// The driver tests a connection only when it leaves the pool, which a reserved one does once.
+func TestHeartbeatPassesOverAnIdleTimeoutOfMySQL(t *testing.T) {
+	t.Parallel()
+	if !lab.AllEngines() {
+		t.Skip("MySQL 8 needs NINES_ENGINES=all")
+	}
+	driver, dsn := lab.MySQL8(t)
+	r := newRig(t, driver, dsn)
+	share := connbudget.Join(r.db, r.dialect, 0)
+	defer share.Close()
+	exec := func(query string) error {
+		ctx := timing.Context(t)
+		return share.Do(ctx, func(c *connbudget.Conn) error {
+			_, err := c.ExecContext(ctx, query)
+			return err
+		})
+	}
+
+	require.NoError(t, exec(`SET wait_timeout=1`))
+	timing.Eventually(t, func() bool {
+		var sessions int
+		const others = `SELECT count(*) FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()`
+		require.NoError(t, r.admin.Get(&sessions, others))
+		return sessions == 0
+	})
+
+	require.NoError(t, exec(`UPDATE nines_test SET n=n+1`))
+	var writes int
+	require.NoError(t, r.admin.Get(&writes, `SELECT n FROM nines_test`))
+	require.Equal(t, 1, writes)
+}

@@ -39,7 +39,9 @@ func (h *History) mayFail(r Record) bool {
 
 	return h.anyFault(func(f Fault) bool {
 		timedOut := r.Late && f.concerns(r.Node)
-		exposed := timedOut || slices.Contains(JointCalls, r.Op)
+		// A node that stops cleanly hands over all its work, except for forwarded requests.
+		losesPeer := slices.Contains(JointCalls, r.Op) && (!f.Routine || r.Op == "forward")
+		exposed := timedOut || losesPeer
 		return exposed && f.disturbs(r.Op) && f.overlaps(r.Start-Bound, r.End)
 	})
 }

@@ -75,6 +75,7 @@ func TestLaws(t *testing.T) {
 	blocks := func(op string) func(*History) { return func(h *History) { h.Faults[0].Blocks = []string{op} } }
 	ends := func(op string) func(*History) { return func(h *History) { h.Faults[0].Ends = []string{op} } }
 	stopsOneNode := func(h *History) { h.Faults[0].Node, h.Faults[0].Stops = "a", true }
+	routine := func(h *History) { h.Faults[0].Routine = true }
 	plainPool := func(h *History) { h.RepeatsWrites = true }
 	exceed := func(r *Record) { r.Value++ }
 	allowed := Record{Op: "limits", Name: "allowed"}
@@ -144,21 +145,23 @@ func TestLaws(t *testing.T) {
 			stopsOneNode, ends("jobs"), func(h *History) { h.add(9*s, Record{Node: "a", Op: "attempt"}) }, addLater(Record{Op: "attempt"}),
 		}},
 
-		"exceeded share":         {"guest.*held 7", steps{change("share", 20*s, 22*s, holdSeven)}},
-		"borrowed share":         {"", steps{func(h *History) { h.Faults[0].Borrows = 1 }, change("share", 20*s, 22*s, holdSeven)}},
-		"lost connection":        {"guest.*after its stop", steps{func(h *History) { h.Stop = []Record{{Op: "leftovers", Value: 1}} }}},
-		"kept connection":        {"guest.*kept 5", steps{change("share", 20*s, 60*s, exceed)}},
-		"delayed read times out": {"", steps{blocks("reads"), change("reads", 20*s, 20*s, timeOut)}},
-		"spared read times out":  {"guest.*reads", steps{blocks("jobs"), change("reads", 20*s, 20*s, timeOut)}},
-		"spared publish fails":   {"guest.*publish", steps{change("publish", 20*s, 20*s, fail)}},
-		"publish loses its peer": {"", steps{stopsOneNode, change("publish", 20*s, 20*s, fail)}},
+		"exceeded share":            {"guest.*held 7", steps{change("share", 20*s, 22*s, holdSeven)}},
+		"borrowed share":            {"", steps{func(h *History) { h.Faults[0].Borrows = 1 }, change("share", 20*s, 22*s, holdSeven)}},
+		"lost connection":           {"guest.*after its stop", steps{func(h *History) { h.Stop = []Record{{Op: "leftovers", Value: 1}} }}},
+		"kept connection":           {"guest.*kept 5", steps{change("share", 20*s, 60*s, exceed)}},
+		"delayed read times out":    {"", steps{blocks("reads"), change("reads", 20*s, 20*s, timeOut)}},
+		"spared read times out":     {"guest.*reads", steps{blocks("jobs"), change("reads", 20*s, 20*s, timeOut)}},
+		"spared publish fails":      {"guest.*publish", steps{change("publish", 20*s, 20*s, fail)}},
+		"publish fails in a deploy": {"guest.*publish", steps{stopsOneNode, routine, change("publish", 20*s, 20*s, fail)}},
+		"forward fails in a deploy": {"", steps{stopsOneNode, routine, change("forward", 20*s, 20*s, fail)}},
+		"publish loses its peer":    {"", steps{stopsOneNode, change("publish", 20*s, 20*s, fail)}},
 		"abandoned session": {"", steps{
 			func(h *History) { h.KeepsAbandoned = true }, blocks("reads"), change("reads", 20*s, 20*s, timeOut), change("sessions", 20*s, 30*s, exceed),
 		}},
 
 		"warning of a fault":  {"", steps{add(warning)}},
 		"late warning":        {"quiet.*without a fault", steps{addLater(warning)}},
-		"warning of a deploy": {"quiet.*without a fault", steps{func(h *History) { h.Faults[0].Routine = true }, add(warning)}},
+		"warning of a deploy": {"quiet.*without a fault", steps{routine, add(warning)}},
 		"warning of a stop":   {"quiet.*clean stop", steps{func(h *History) { h.Stop = []Record{warning} }}},
 		"flood":               {"quiet.*51 lines", steps{add(slices.Repeat([]Record{warning}, 60)...)}},
 

@@ -80,7 +80,10 @@ func TestDrills(t *testing.T) {
 
 	for _, c := range slices.Repeat(cells, *runs) {
 		t.Run(c.name(), func(t *testing.T) {
-			t.Parallel()
+			if !c.event.alone {
+				t.Parallel()
+			}
+
 			o := c.run(t, b, *version, *version)
 			fmt.Printf("%-44s %s\n", c.name(), o.summary())
 			if *version == current && *out != "" {

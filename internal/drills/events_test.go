@@ -20,6 +20,7 @@ type event struct {
 	standbys int
 	commits  bool // see withCommit; a pair leaves that out, because its first event may block writes
 	special  bool // it needs a server that the taught setups lack
+	alone    bool // beside other cells, it would measure the lack of processor time
 	mixed    bool // it runs both releases, so there is no run on the previous one to compare with
 }
 
@@ -47,20 +48,20 @@ var eventGroups = []eventGroup{
 		{name: "vacuum", run: vacuum},
 		{name: "read-only", run: readOnly, length: long},
 		{name: "password", run: changePassword, length: brief, prepare: requirePassword},
-		{name: "rotation", run: rotateUser, length: brief, prepare: expectRotation},
-		{name: "bulk", run: bulk},
+		{name: "rotation", run: rotateUser, length: brief, prepare: expectRotation, alone: true},
+		{name: "bulk", run: bulk, alone: true},
 		{name: "unknown-zone", run: unknownZone, length: 2 * brief},
 	}},
 	{"Connections", []event{
 		{name: "idle-timeout", run: idleTimeout, length: long, prepare: setIdleTimeout},
-		{name: "short-lifetime", run: shortLifetime, length: brief, prepare: setShortLifetime},
+		{name: "short-lifetime", run: shortLifetime, length: brief, prepare: setShortLifetime, alone: true},
 		{name: "killed-sessions", run: killSessions, length: brief, commits: true},
 		{name: "silence", run: silence, length: medium, prepare: expectSilence},
 		{name: "full-server", run: fullServer, length: medium},
 		{name: "full-pooler", run: fullPooler, length: medium, special: true},
 		{name: "paused-pooler", run: pausePooler, length: long, prepare: dropDeadlines, special: true},
 		{name: "full-pool", run: fullPool, length: long},
-		{name: "slow-link", run: slowLink, length: medium},
+		{name: "slow-link", run: slowLink, length: medium, alone: true},
 	}},
 	{"Servers", []event{
 		{name: "stall-4s", run: stall, length: brief},
@@ -144,7 +145,7 @@ func pair(firstName, secondName string) event {
 	const lead = 2 * time.Second // lets the first event take effect
 	first, second := eventNamed(firstName), eventNamed(secondName)
 	return event{
-		name: firstName + "+" + secondName, length: lead + brief, prepare: first.prepare,
+		name: firstName + "+" + secondName, length: lead + brief, prepare: first.prepare, alone: first.alone,
 		run: func(r *rig, _ func()) {
 			first.run(r, func() {
 				r.wait(lead)

@@ -9,6 +9,9 @@ type plant struct {
 	// The code replaces the anchor, which occurs once in the file. In the code, ANCHOR stands for the
 	// anchor, and REACHED for a statement that tells the proof that the fault has happened.
 	file, anchor, code string
+
+	// If a second safeguard would hide the fault, these replace a text in that one's file.
+	guardFile, guardAnchor, guardCode string
 }
 
 // These anchors serve several plants.
@@ -209,7 +212,9 @@ var plants = []plant{
 	{
 		name: "late-statement-leaves-session", cell: "one-pool-mysql/dump", violation: `^guest: .* sessions`,
 		file: "internal/connbudget/conn.go", anchor: "k.parked = c.budget.park(c, k, c.pool.task(ctx))",
-		code: `REACHED; c.abort(k)`,
+		code:      `REACHED; c.abort(k)`,
+		guardFile: "internal/connbudget/statement.go", guardAnchor: "maxLockWait = 30 * time.Second",
+		guardCode: `maxLockWait = -time.Hour`,
 	},
 	{
 		name: "share-is-exceeded", cell: calmCell, violation: `^guest: .* held \d+ connections of the application's pool`,

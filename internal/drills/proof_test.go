@@ -26,7 +26,8 @@ var releases = map[string]string{"0.1.3": "c5f36152", "0.1.4": "0a8804cf"}
 
 // knownFaults were found in releases by other means. Each has a pattern for its violation.
 var knownFaults = []struct{ release, name, cell, violation string }{
-	{"0.1.3", "fenced-leader-is-not-replaced", "mysql/cut-in-fence", `^back: .* leader on any node`},
+	// The work that needs a leader stalls a little longer than the leadership, and may break the law alone.
+	{"0.1.3", "fenced-leader-is-not-replaced", "mysql/cut-in-fence", `^back: .* (leader|fenced|proxy) on`},
 	{"0.1.3", "dump-fills-server", "one-pool-mysql/dump", `^guest: .* sessions`},
 	{"0.1.3", "full-pool-stops-heartbeats", "one-pool-pgx/full-pool+stall-4s", `^back: .* (leader|publish|proxy) on`},
 	{"0.1.3", "silence-stops-jobs", "one-pool-pq/silence", `^back: .* (jobs|schedule) on`},
@@ -52,7 +53,11 @@ const reachedMark = "the planted fault was reached"
 
 func (p plant) overlay(t *testing.T) string {
 	code := strings.NewReplacer("ANCHOR", p.anchor, "REACHED", fmt.Sprintf("println(%q)", reachedMark)).Replace(p.code)
-	return mutant.Patch{{filepath.Join(workingTree, p.file), p.anchor, code}}.Overlay(t)
+	patch := mutant.Patch{{filepath.Join(workingTree, p.file), p.anchor, code}}
+	if p.guardFile != "" {
+		patch = append(patch, [3]string{filepath.Join(workingTree, p.guardFile), p.guardAnchor, p.guardCode})
+	}
+	return patch.Overlay(t)
 }
 
 // If this fails after a change to the library, move the anchor in plants_test.go, and run make
@@ -119,7 +124,10 @@ func TestFaultsAreCaught(t *testing.T) {
 }
 
 func (tr trial) run(t *testing.T) {
-	t.Parallel()
+	if !tr.cell.event.alone {
+		t.Parallel()
+	}
+
 	o := tr.cell.run(t, tr.builder, tr.version, tr.name)
 	require.NotNil(t, o.history, o.summary())
 

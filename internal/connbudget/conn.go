@@ -102,7 +102,9 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 
 	if first && k.err != nil {
 		neverStarted := dialect.NotStarted(k.err) && !dialect.PoolerLostServer(k.err)
-		wasClosed := errors.Is(k.err, driver.ErrBadConn) || dialect.UnreadNotice(k.err)
+		// The driver tests a connection as it leaves the pool, so only a reused one holds a notice.
+		closedAsIdle := c.Reused && dialect.UnreadNotice(k.err)
+		wasClosed := errors.Is(k.err, driver.ErrBadConn) || closedAsIdle
 		c.unsent = wasClosed || dialect.NotSent(k.err) || neverStarted
 	}
 	return k.err

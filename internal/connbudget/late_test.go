@@ -3,6 +3,7 @@ package connbudget_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -215,5 +216,17 @@ func TestNothingStaysParkedForAnEndedReservation(t *testing.T) {
 			time.Sleep(time.Second)
 			require.Zero(t, db.Stats().InUse)
 		})
+	})
+}
+
+// The driver has this error for any packet with too low a number, whether or not the statement ran.
+func TestPacketOutOfSyncOnANewConnectionIsNotRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := newServer(t, 4)
+		s.afterRunning = errors.New("commands out of sync. You can't run this command now")
+		pool := connbudget.Pool{DB: db, Dialect: dialect.MySQL}
+
+		require.ErrorIs(t, write(t, pool, time.Second), s.afterRunning)
+		s.with(func() { require.Equal(t, []string{"UPDATE"}, s.log) })
 	})
 }

@@ -19,6 +19,7 @@ type server struct {
 	era             int  // the connections of earlier eras are silent
 	closesOld       bool // they are closed instead
 	ended           bool
+	afterRunning    error // is reported for each statement that has run
 
 	connects, closes int
 	waiting          []string // the statements that have waited for the lock
@@ -97,7 +98,10 @@ func (c *session) run(ctx context.Context, query string) (err error) {
 		err = s.waitWhile(ctx, func() bool { return s.locked })
 	}
 	if err == nil && !strings.HasPrefix(query, "SELECT") {
-		s.with(func() { s.log = append(s.log, strings.Fields(query)[0]) })
+		s.with(func() {
+			s.log = append(s.log, strings.Fields(query)[0])
+			err = s.afterRunning
+		})
 	}
 	return err
 }

@@ -43,8 +43,9 @@ func endedWith(err error, texts ...string) bool {
 	return ok && SessionEnded(e) && containsAny(e.Error(), texts...)
 }
 
-// UnreadNotice reports whether go-sql-driver/mysql has found a packet that the server sent before
-// the statement, such as the notice of an idle timeout. Version 1.8 does not decode that packet.
+// UnreadNotice reports whether err is how version 1.8 of go-sql-driver/mysql reports the notice of
+// an idle timeout. Any packet with too low a number gives this error, so it suggests that the
+// statement never ran only if the connection was idle.
 func UnreadNotice(err error) bool {
 	return err != nil && err.Error() == "commands out of sync. You can't run this command now"
 }

@@ -159,8 +159,8 @@ func (cand *candidate) record(c claim, err error) {
 	}
 }
 
-// ready reports whether the candidate may be probed again. A search is eager while calls may still
-// wait for it. Behind a pooler, the gate already keeps probes from piling up.
+// ready reports whether the candidate may be probed again. A search is eager for as long as
+// awaitMaster may wait for it. Behind a pooler, the gate already keeps probes from piling up.
 func (cand *candidate) ready(eager bool) bool {
 	if cand.probing {
 		return false

@@ -194,6 +194,10 @@ func TestProbesLeaveFewLoginsWithAFrozenMaster(t *testing.T) {
 
 		c.Server(1).Promote()
 		name.moved.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		require.NoError(t, write(ctx, r), "a new call must not wait for the next probe")
+
 		time.Sleep(3 * time.Second)
 		require.Greater(t, r.Master().Generation(), generation)
 	})

@@ -9,7 +9,7 @@ require (
 	github.com/nats-io/nats-server/v2 v2.12.1
 	github.com/nats-io/nats.go v1.46.1
 	github.com/nats-io/nuid v1.0.1
-	github.com/nines-go/nines v0.0.0-20270101203033-ab836b16130a
+	github.com/nines-go/nines v0.0.0-20270101212312-a6f8c118b37d
 	github.com/stretchr/testify v1.11.1
 )
 

@@ -1,5 +1,5 @@
 // Command bench measures nines beside its peers and its limits, in turn and in one run, so that the
-// ratios hold on any machine.
+// ratios depend less on the machine than the figures do.
 //
 //	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files,sqlstore,kv] [-groups user,room]
 //	go run . -party ours [-nodes 3] [-loads paced,full] [-length 1s]

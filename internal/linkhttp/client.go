@@ -209,6 +209,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 		case err != nil:
 			return nil, err
 		case res.StatusCode >= http.StatusOK || res.StatusCode == http.StatusSwitchingProtocols:
+			allowLongTrailers(res, x.in)
 			return res, nil
 		case res.StatusCode == http.StatusContinue:
 			x.startUpload()

@@ -113,6 +113,38 @@ func TestTrailersReachAClientOfHTTP2(t *testing.T) {
 	})
 }
 
+// gRPC sends the details of an error in a trailer.
+func TestLargeTrailers(t *testing.T) {
+	simulate(t, func(t *testing.T, g *rig) {
+		g.transport.Protocols = new(http.Protocols)
+		g.transport.Protocols.SetUnencryptedHTTP2(true)
+		respond := func(body, details string) *http.Response {
+			g.handle = func(_ *node, w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Trailer", "Status")
+				io.WriteString(w, body)
+				w.Header().Set("Status", "3")
+				w.Header().Set(http.TrailerPrefix+"Details", details)
+			}
+			return g.get(g.a, g.b)
+		}
+
+		const largest = 1<<20 - len("Status: 3\r\nDetails: \r\n\r\n")
+		for _, body := range []string{"", "ok", strings.Repeat("long", 50_000)} {
+			for _, size := range []int{5000, 16 << 10, largest} {
+				res := respond(body, strings.Repeat("A", size))
+				require.Equal(t, body, textOf(res))
+				require.Equal(t, "3", res.Trailer.Get("Status"))
+				require.Equal(t, size, len(res.Trailer.Get("Details")))
+			}
+		}
+
+		res := respond("ok", strings.Repeat("A", largest+1))
+		defer res.Body.Close()
+		_, err := io.ReadAll(res.Body)
+		require.Error(t, err, "a response without its trailers must not look complete")
+	})
+}
+
 // The node never runs, so it has neither links nor a database.
 func TestLocalRequestNeedsNoLink(t *testing.T) {
 	n := must(cluster.New(clustertest.New(1).Config("a")))

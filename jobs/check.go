@@ -62,7 +62,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	}
 	ctx = connbudget.Poll(ctx)
 	stuck := r.attempts.findStuck()
-	schedulers, late, err := r.store.Reports().Scheduling(ctx, lateSlot)
+	schedulers, late, err := r.store.Reports().Scheduling(connbudget.SideWork(ctx), lateSlot)
 	if err == nil {
 		err = r.store.Schema().RecheckIndexes(ctx)
 	}

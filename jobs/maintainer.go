@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -20,9 +19,7 @@ type maintainer struct {
 
 // pruneLoop deletes old jobs until ctx ends.
 func (m *maintainer) pruneLoop(ctx context.Context) {
-	m.loop(ctx, "prune", nil, func(ctx context.Context) (time.Duration, error) {
-		return m.pruneOnce(connbudget.Sweep(ctx))
-	})
+	m.loop(ctx, "prune", nil, m.pruneOnce)
 }
 
 // pruneOnce deletes a batch of the jobs whose retention is over, and of the other obsolete rows.

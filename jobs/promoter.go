@@ -18,15 +18,16 @@ type promoter struct {
 	attempts    *attemptSet
 	notifier    *notifier
 	sweeper     *sweeper
+	slots       *slotPromoter
 	wakeup      signal
 	wakeClaimer signal
 
 	// Only the goroutine of run, or of Step, uses these.
-	last     store.Pending
-	keys     store.KeyWaiter
-	searches store.DueSearches
-	running  bool      // in Run, as opposed to Step
-	tested   time.Time // when it last tested for idleness
+	last       store.Pending
+	keys       store.KeyWaiter
+	nextSearch time.Time // see store.Promotions.Promote
+	running    bool      // in Run, as opposed to Step
+	tested     time.Time // when it last tested for idleness
 
 	// Other goroutines use these.
 	rules       atomic.Pointer[store.QueueRules]
@@ -85,6 +86,7 @@ func (p *promoter) observe(ctx context.Context) error {
 // again.
 func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	if err := p.observe(ctx); err != nil {
+		p.slots.notify(store.Pending{})
 		return 0, err
 	}
 	pending := p.last
@@ -109,9 +111,15 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		did(p.store.Events().Drain(ctx, &p.keys))
 	}
 	if pending.Due {
-		n, more, err := p.store.Promotions().Promote(ctx, pending.Now, &p.searches)
+		n, more, err := p.store.Promotions().Promote(ctx, pending.Now, &p.nextSearch)
 		did(n, more || n > 0 && pending.Rules, err) // the jobs of a paused queue may have left events
 	}
+
+	p.slots.notify(pending)
+	if !p.running { // Step has no loops.
+		did(p.slots.promote(ctx))
+	}
+
 	if !pending.Idle || changed > 0 || p.queueRules()[store.AllQueues].Paused {
 		n, next, err := p.sweeper.step(ctx, p.queueRules())
 		did(n, n > 0, err)

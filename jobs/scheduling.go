@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/scheduler"
 )
 
@@ -27,6 +28,7 @@ type scheduleService struct {
 // registerLoop stores the schedules that Runner.Schedule adds, and again if the database loses
 // them, until ctx ends.
 func (s *scheduleService) registerLoop(ctx context.Context) {
+	ctx = connbudget.SideWork(ctx)
 	s.loop(ctx, "register schedules", s.wakeRegister, func(ctx context.Context) (time.Duration, error) {
 		wrote, err := s.scheduler.Restore(ctx, s.id, s.notifier.scheduleChanges.Load(), s.times.queryTimeout/2)
 		if wrote {
@@ -77,7 +79,7 @@ func (s *scheduleService) scheduleLoop(ctx context.Context) {
 
 // tick inserts the slots that are due and returns the time until the next call.
 func (s *scheduleService) tick(ctx context.Context) (time.Duration, error) {
-	return s.scheduler.Tick(ctx, s.times.queryTimeout/4)
+	return s.scheduler.Tick(connbudget.SideWork(ctx), s.times.queryTimeout/4)
 }
 
 // announce wakes the nodes for the jobs that a tick has inserted, and cancels the running jobs that

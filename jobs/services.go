@@ -14,6 +14,7 @@ import (
 // An ordinary job passes through the first five in order:
 //
 //	promoter         makes waiting jobs ready
+//	slotPromoter     does so for the jobs that wait for their schedule
 //	claimer          claims ready jobs for free workers
 //	executor         runs the workers
 //	completer        batches the results, and retries those of locked jobs
@@ -57,8 +58,9 @@ func (r *Runner) wire() {
 	r.tables = &tables{env: r.env, stopping: r.life.Stopping()}
 	r.failures = &failureReporter{env: r.env, hook: r.cfg.OnFailure, wakeup: failures}
 	sweeper := &sweeper{env: r.env, passes: map[store.Sweep]*store.Cursor{}}
+	slots := &slotPromoter{env: r.env, notifier: r.notifier, wakeup: newSignal(), wakePromoter: promote, wakeClaimer: claim}
 	r.promoter = &promoter{
-		env: r.env, notifier: r.notifier, sweeper: sweeper, wakeup: promote, wakeClaimer: claim,
+		env: r.env, notifier: r.notifier, sweeper: sweeper, slots: slots, wakeup: promote, wakeClaimer: claim,
 		attempts: r.attempts, keys: store.KeyWaiter{Pause: 2 * time.Second},
 	}
 	r.liveness = &liveness{

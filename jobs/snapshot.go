@@ -146,7 +146,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			}
 		}
 	}
-	if s.list, err = r.readSchedules(ctx); err != nil {
+	if s.list, err = r.readSchedules(connbudget.SideWork(ctx)); err != nil {
 		return err
 	}
 	for _, c := range s.list.rows {

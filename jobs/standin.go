@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/cron"
 )
 
@@ -18,6 +19,6 @@ func (s *scheduleService) standInLoop(ctx context.Context, stats *statsReader) {
 		if s.scheduling.Load() || !slices.ContainsFunc(stats.latest().schedules, hasSeconds) {
 			return s.poll, nil
 		}
-		return s.scheduler.TickOverdueSeconds(ctx)
+		return s.scheduler.TickOverdueSeconds(connbudget.SideWork(ctx))
 	})
 }

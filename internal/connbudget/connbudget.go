@@ -1,7 +1,7 @@
 // Package connbudget bounds what the library's parts together take from each connection pool.
 //
 //   - The background work of a part borrows at most two connections, each until its statement has
-//     returned. The polls of all parts together run two at a time; see gate.
+//     returned, or three with SideWork. The polls of all parts together run two at a time; see gate.
 //   - Lease renewals and heartbeats share a connection that stays checked out; see Join.
 //     On a background pool, the links keep another to themselves; see Share.KeepOwn.
 //   - Work that needs a session of its own, such as a lock or a listener, calls Reserve.

@@ -8,8 +8,10 @@ import (
 
 const (
 	// maxPerPart is the number of connections that the background work of one part borrows at once,
-	// and thus what a lock on its tables can cost.
+	// and thus what a lock on its tables can cost. Its side work has the same bound; see SideWork.
 	maxPerPart = 2
+	// maxWithSideWork bounds both together. Blocked side work leaves the main work one connection.
+	maxWithSideWork = maxPerPart + 1
 	// maxPolls is the number of idle connections that database/sql keeps by default. Each further
 	// poll in flight would open a connection and close it again.
 	maxPolls = 2
@@ -33,6 +35,7 @@ type turn struct {
 	budget *budget
 	part   any
 	class  class
+	scope  scope
 	ready  chan struct{} // closed at the admission
 	aging  *time.Timer
 
@@ -51,7 +54,7 @@ func (p Pool) awaitTurn(ctx context.Context) (*turn, error) {
 		return nil, nil
 	}
 
-	t := p.ref().enqueue(p.Part, classOf(ctx))
+	t := p.ref().enqueue(p.Part, classOf(ctx), scopeOf(ctx))
 	if closed(t.ready) {
 		return t, nil
 	}
@@ -118,8 +121,8 @@ func (p Pool) Admit(ctx context.Context) (done func(), err error) {
 }
 
 // enqueue returns a new turn, which takes over the caller's reference to b.
-func (b *budget) enqueue(part any, class class) *turn {
-	t := &turn{budget: b, part: part, class: class, ready: make(chan struct{})}
+func (b *budget) enqueue(part any, class class, scope scope) *turn {
+	t := &turn{budget: b, part: part, class: class, scope: scope, ready: make(chan struct{})}
 	t.aging = t.setAfter(overdueAfter, &t.overdue)
 
 	mu.Lock()
@@ -149,20 +152,36 @@ func (g *gate) admitLocked() {
 	g.queue = waiting
 }
 
-// partHasRoomLocked applies maxPerPart, and leaves the part's sweeps only one connection.
+// partHasRoomLocked applies maxPerPart and maxWithSideWork. A part runs one sweep at a time, and
+// one transaction of mixed work.
 func (g *gate) partHasRoomLocked(t *turn) bool {
-	others := 0
+	var all, main, side int
 	for _, other := range g.admitted {
 		waitsForPool := other.starved && !other.connected
 		if other == t || other.part != t.part || waitsForPool {
 			continue
 		}
-		if t.class == sweep && other.class == sweep {
+
+		bothSweep := t.class == sweep && other.class == sweep
+		bothMixed := t.scope == mixedWork && other.scope == mixedWork
+		if bothSweep || bothMixed {
 			return false
 		}
-		others++
+
+		all++
+		if other.scope != sideWork {
+			main++
+		}
+		if other.scope != mainWork {
+			side++
+		}
 	}
-	return others < maxPerPart
+
+	if t.scope != mainWork && side >= maxPerPart {
+		return false
+	}
+	// Side work waits for the main work too, so that it adds nothing once that is blocked.
+	return main < maxPerPart && all < maxWithSideWork
 }
 
 // pollsHaveRoomLocked applies maxPolls. While a statement is overdue, all other housekeeping shares

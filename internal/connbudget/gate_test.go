@@ -112,6 +112,38 @@ func TestSlowSweepsLeaveAConnectionForClaims(t *testing.T) {
 	})
 }
 
+func TestSideWorkLeavesTheMainWorkAConnection(t *testing.T) {
+	marks := map[rune]func(context.Context) context.Context{
+		'm': func(ctx context.Context) context.Context { return ctx },
+		's': connbudget.SideWork,
+		'x': connbudget.MixedWork,
+	}
+
+	// Each letter is a statement that blocks, in the order of their arrival.
+	for blocked, want := range map[string]struct {
+		conns     int
+		claimRuns bool
+	}{
+		"ssss": {2, true}, "xxss": {2, true}, "ssxx": {2, true}, "xxxx": {1, true}, "sm": {2, true},
+		"mmms": {2, false}, "xmms": {2, false}, "mmxx": {2, false}, "ssmm": {3, false}, "smms": {3, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			db, _ := newServer(t, 16)
+			jobs := partOf(db, "jobs")
+			ctx := connbudget.WithTask(t.Context(), "loop")
+			var loops sync.WaitGroup
+			defer loops.Wait()
+			for _, letter := range blocked {
+				loops.Go(func() { occupy(marks[letter](ctx), t, jobs, 10*time.Second) })
+				synctest.Wait()
+			}
+
+			require.Equal(t, want.conns, db.Stats().InUse, blocked)
+			require.Equal(t, want.claimRuns, occupy(ctx, t, jobs, 0) == 0, blocked)
+		})
+	}
+}
+
 func TestLoopsWaitForAFullPoolSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, _ := newServer(t, 8)

@@ -50,6 +50,36 @@ func Sweep(ctx context.Context) context.Context {
 // IsHousekeeping reports whether ctx derives from Housekeeping or one of its variants.
 func IsHousekeeping(ctx context.Context) bool { return ctx.Value(housekeepingKey{}) != nil }
 
+// A scope says against which bounds of its part a statement counts.
+type scope int
+
+const (
+	mainWork  scope = iota
+	sideWork        // see SideWork
+	mixedWork       // see MixedWork
+)
+
+type scopeKey struct{}
+
+func scopeOf(ctx context.Context) scope {
+	s, _ := ctx.Value(scopeKey{}).(scope)
+	return s
+}
+
+// SideWork returns a context for background statements that can be slow or blocked while the main
+// work of their part is not, such as those on the schedules of jobs. The main work may take a third
+// connection beside them. A lock on the main table should not cost that one, so side work uses that
+// table only right after the main work has read it.
+func SideWork(ctx context.Context) context.Context {
+	return context.WithValue(ctx, scopeKey{}, sideWork)
+}
+
+// MixedWork is like SideWork for a transaction that may wait for the main table too. It counts as
+// both kinds of work.
+func MixedWork(ctx context.Context) context.Context {
+	return context.WithValue(ctx, scopeKey{}, mixedWork)
+}
+
 // PreferMaster returns a context whose reads through Router.DB go to the master while that is
 // available, unless dbrouter.Stale or UseSearch is applied to it. Package dbrouter replaces it during
 // initialization, so that callers need not import that package.

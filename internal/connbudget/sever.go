@@ -60,7 +60,8 @@ func (p Pool) sendForProgram(ctx context.Context, send func(Querier) error) (rel
 	}
 }
 
-// sever closes the socket of a lib/pq connection whose statement has just been canceled.
+// sever closes the socket of a lib/pq connection whose statement has just been canceled. The driver
+// first sends a message, so a write that is blocked keeps the socket open until TCP gives up.
 func sever(socket io.Closer) {
 	time.AfterFunc(severAfter, func() { _ = socket.Close() })
 }

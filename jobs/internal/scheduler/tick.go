@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/cron"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -112,7 +113,7 @@ func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (
 func (s *Scheduler) advanceDue(ctx context.Context, name string, limit int) (moved bool, err error) {
 	var inserted int
 	var replaced []int64
-	err = s.store.InTx(ctx, func(tx *store.Store) error {
+	err = s.store.InTx(connbudget.MixedWork(ctx), func(tx *store.Store) error {
 		inserted, replaced, moved = 0, nil, false
 		rows, err := s.lockDue(ctx, tx, name, limit)
 		if err != nil || len(rows) == 0 {

@@ -3,6 +3,8 @@ package store
 import (
 	"context"
 	"time"
+
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // batchSize bounds the rows that one maintenance statement reads or writes.
@@ -13,6 +15,7 @@ type Pending struct {
 	Now       int64
 	NextUS    int64 // the next time after Now at which a job becomes due, or Never
 	Due       bool  // Promote may have work
+	SlotsDue  bool  // PromoteSlots may have work
 	Suspects  bool  // a job that has to run in isolation is due
 	Unlinked  bool  // Link has work
 	Changes   bool  // Drain has work
@@ -49,8 +52,11 @@ func (s Promotions) Pending(ctx context.Context, testIdle bool) (p Pending, err 
 	if err == nil {
 		s.restricted.Store(false) // the privileges have been granted since Inspect
 	}
-	p.Due, p.Suspects = min(timed, slot) <= p.Now, suspect <= p.Now
-	if err == nil && (p.Due || p.Suspects) {
+
+	p.Due = timed <= p.Now
+	p.SlotsDue = slot <= p.Now
+	p.Suspects = suspect <= p.Now
+	if err == nil && min(timed, slot, suspect) <= p.Now {
 		const later = ` AND {waits_us}>?`
 		err = s.one(ctx, `SELECT `+firstDue(`{no_hold}`+later)+`, `+firstDue(`{for_slot}`+later)+`, `+
 			firstDue(`{for_isolation}`+later), []any{p.Now, p.Now, p.Now}, &timed, &slot, &suspect)
@@ -111,36 +117,44 @@ func (s Promotions) lockDue(ctx context.Context, hold string, now int64, nextSea
 	return append(due, others...), err
 }
 
-// DueSearches has, for each hold, when Promote may next search the due jobs; see lockDue.
-type DueSearches [2]time.Time
+// Promote makes a batch of the jobs ready that were due at now and have no hold. It returns how many
+// jobs it changed and whether more may be due. The caller keeps nextSearch for lockDue.
+func (s Promotions) Promote(ctx context.Context, now int64, nextSearch *time.Time) (n int, more bool, err error) {
+	return s.promote(ctx, func(tx Promotions) ([]dueJob, error) {
+		return tx.lockDue(ctx, `{no_hold}`, now, nextSearch)
+	})
+}
 
-// Promote makes a batch of jobs ready that were due at now. It returns how many jobs it changed and
-// whether more may be due.
-func (s Promotions) Promote(ctx context.Context, now int64, searches *DueSearches) (n int, more bool, err error) {
+// PromoteSlots is Promote for the jobs that are held ForSlot. It waits for locks on their schedules.
+func (s Promotions) PromoteSlots(ctx context.Context, now int64, nextSearch *time.Time) (n int, more bool, err error) {
+	ctx = connbudget.SideWork(ctx)
+	return s.promote(ctx, func(tx Promotions) ([]dueJob, error) {
+		schedules, err := collect(ctx, tx, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
+		if err != nil || len(schedules) == 0 {
+			return nil, err
+		}
+
+		names, err := tx.lockSchedules(ctx, distinct(schedules))
+		if err != nil {
+			return nil, err
+		}
+		return tx.lockDue(ctx, slotIsFree+` AND COALESCE(schedule,'') IN (`+names+`)`, now, nextSearch)
+	})
+}
+
+// promote makes the jobs ready that lock returns, or lets them wait for their limits.
+func (s Promotions) promote(ctx context.Context, lock func(tx Promotions) ([]dueJob, error)) (n int, more bool, err error) {
 	var c Changes
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-		schedules, err := collect(ctx, tx, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
+		due, err := lock(tx.Promotions())
 		if err != nil {
 			return err
 		}
-		holds := []string{`{no_hold}`}
-		if len(schedules) > 0 {
-			names, err := tx.Promotions().lockSchedules(ctx, distinct(schedules))
-			if err != nil {
-				return err
-			}
-			holds = append(holds, slotIsFree+` AND COALESCE(schedule,'') IN (`+names+`)`)
-		}
+
 		var ids []int64
-		for i, hold := range holds {
-			due, err := tx.Promotions().lockDue(ctx, hold, now, &searches[i])
-			if err != nil {
-				return err
-			}
-			for _, j := range due {
-				ids = append(ids, j.id)
-				c.Add(j.LimitKey, "")
-			}
+		for _, j := range due {
+			ids = append(ids, j.id)
+			c.Add(j.LimitKey, "")
 		}
 		n, err = tx.updateIDs(ctx, ids, `state=CASE WHEN limit_key IS NULL THEN {ready} ELSE {scheduled} END,
 			held=CASE WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END`, ``)

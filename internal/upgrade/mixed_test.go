@@ -37,14 +37,26 @@ func inBothOrdersOnPostgres(t *testing.T, releases []*version, test func(s scena
 
 // A node of package ha joins one of the other version, and continues its work when that has left.
 func TestApp(t *testing.T) {
-	inBothOrders(t, since(t, 4), func(s scenario, first, second *version) {
-		founder := s.start(first, "app/found")
+	inBothOrders(t, since(t, 4), handOver("app/found", "app/succeed"))
+}
+
+// The same holds if both nodes have ha.Options.BackgroundDB, or only the one that joins.
+func TestAppWithTwoPools(t *testing.T) {
+	t.Parallel()
+	for name, found := range map[string]string{"both": "two-pools/found", "successor": "app/found"} {
+		t.Run(name, func(t *testing.T) { inBothOrdersOnPostgres(t, since(t, 7), handOver(found, "two-pools/succeed")) })
+	}
+}
+
+func handOver(found, succeed string) func(s scenario, first, second *version) {
+	return func(s scenario, first, second *version) {
+		founder := s.start(first, found)
 		founder.awaitLine("ready")
-		successor := s.start(second, "app/succeed")
+		successor := s.start(second, succeed)
 		successor.awaitLine("joined")
 		founder.wait()
 		successor.wait()
-	})
+	}
 }
 
 // One version replaces a file in SQL while the other reads it. Sweeps delete only unused chunks.

@@ -33,3 +33,13 @@ func TestForwarder(t *testing.T) {
 		owner.wait()
 	})
 }
+
+// Forwarder.Route of one version runs requests on the router of the other.
+func TestRoute(t *testing.T) {
+	inBothOrdersOnPostgres(t, since(t, 7), func(s scenario, first, second *version) {
+		owner := s.start(first, "route/own")
+		owner.awaitLine("ready")
+		s.run(second, "route/request")
+		owner.wait()
+	})
+}

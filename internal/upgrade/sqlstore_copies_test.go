@@ -20,3 +20,19 @@ func TestChunksOfAppendsInARollingDeploy(t *testing.T) {
 		s.run(current, "appends/download-at-once")
 	})
 }
+
+// In tables of release 0.1.3, each version spares the other's suspension, frees room beside it, and
+// sweeps the one that a crash has left.
+func TestChunksBesideASuspension(t *testing.T) {
+	inBothOrders(t, since(t, 7), func(s scenario, first, second *version) {
+		s.run(withMarkers(s.t)[0], "appends/write")
+		holder := s.start(first, "suspension/hold")
+		holder.awaitLine("open")
+		s.run(second, "suspension/spare")
+		s.run(second, "copies/extend")
+		holder.wait()
+
+		s.run(second, "appends/sweep")
+		s.run(first, "appends/download-at-once")
+	})
+}

@@ -19,7 +19,7 @@ type SlowPolicy uint8
 const (
 	// Resume continues from that position. If the messages have expired, the socket is closed with
 	// 4008 and the client gets a gap when it resumes. With an outbox, messages have not expired
-	// while its table has them. This is the default.
+	// while its table has them; see TopicOptions.MaxLag. This is the default.
 	Resume SlowPolicy = iota
 	// Conflate is like Resume but delivers only the newest waiting message of each ConflateKey,
 	// including ephemeral ones, and also on a resume. Expired messages are reported as a gap, and
@@ -55,6 +55,14 @@ type TopicOptions struct {
 	// values that are set here, but always keeps the newest message. Other brokers ignore them.
 	MaxAge   time.Duration
 	MaxBytes int
+
+	// MaxLag limits how far a client may fall behind. Once the next message for it has waited that
+	// long on its node, the client skips to the topic's end and gets an unfilled gap with the reason
+	// "slow". A minute suits pages that reload their state after a gap. The default, 0, is no limit.
+	//
+	// The gap can be late by two seconds plus a sixteenth of MaxLag. It follows the frames that are
+	// already queued, and the whole fill of an earlier gap. MaxLag does not apply to Hub.Subscribe.
+	MaxLag time.Duration
 }
 
 // validate checks the result of Config.Topic.
@@ -72,11 +80,14 @@ func (o TopicOptions) validate() error {
 	if o.MaxBytes < 0 {
 		errs = append(errs, fmt.Errorf("TopicOptions.MaxBytes is %d: give a positive size, or 0 for 1 MiB", o.MaxBytes))
 	}
+	if o.MaxLag != 0 && o.MaxLag < time.Millisecond {
+		errs = append(errs, fmt.Errorf("TopicOptions.MaxLag is %v: give a duration such as time.Minute, or 0 for no limit", o.MaxLag))
+	}
 	return errors.Join(errs...)
 }
 
-// optionsOf calls Config.Topic. New cannot check the results in advance, so an invalid retention
-// limit is logged here and replaced with zero, which means the default.
+// optionsOf calls Config.Topic. New cannot check the results in advance, so an invalid limit is
+// logged here and replaced with zero, which means the default.
 func (c *Config) optionsOf(topic string) TopicOptions {
 	if c.Topic == nil {
 		return TopicOptions{}
@@ -89,6 +100,9 @@ func (c *Config) optionsOf(topic string) TopicOptions {
 		o.MaxBytes = max(o.MaxBytes, 0)
 		if o.MaxAge < time.Millisecond {
 			o.MaxAge = 0
+		}
+		if o.MaxLag < time.Millisecond {
+			o.MaxLag = 0
 		}
 	}
 	return o
@@ -103,5 +117,8 @@ func (c *Config) optionsOfAll(topics []string) []TopicOptions {
 }
 
 func (o TopicOptions) forDelivery() delivery.Options {
-	return delivery.Options{Slow: delivery.SlowPolicy(o.Slow), Told: o.Presence == Told, Hidden: o.Presence == Hidden}
+	return delivery.Options{
+		Slow: delivery.SlowPolicy(o.Slow), MaxLag: o.MaxLag,
+		Told: o.Presence == Told, Hidden: o.Presence == Hidden,
+	}
 }

@@ -96,6 +96,7 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 	defer announce.Stop()
 	var evicted uint64
 	defer h.publisher.failPublishes()
+	defer h.delivery.Count.Lagging.Store(0)
 	h.proto.updateView()
 	for {
 		select {
@@ -110,6 +111,7 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 			}
 			h.proto.input(func() { h.proto.node.Tick(h.now()) })
 			h.delivery.UpdatePresence(func(t *presence.Tracker) { t.Tick(time.Now()) })
+			h.delivery.MeasureLag()
 			h.proto.reauth.checkTimeout()
 		case <-announce.C:
 			h.proto.input(h.announceLocked)

@@ -39,6 +39,10 @@ type Stats struct {
 	Terms   uint64 // times that this node became the leader of a partition or changed its replica
 	Epochs  uint64 // of those, with a new epoch
 	Repairs uint64 // subscriptions renewed because a message from a peer was missing
+
+	// Lagging is the number of clients for which a message has waited 10 s, or TopicOptions.MaxLag
+	// if that is less. It is updated once a second, and leaves out Hub.Subscribe.
+	Lagging int
 }
 
 // Stats returns a snapshot. It may be called at any time.
@@ -46,6 +50,7 @@ func (h *Hub) Stats() Stats {
 	d := h.delivery.Count
 	s := Stats{
 		Conns:     int(h.admission.open.Load()),
+		Lagging:   int(d.Lagging.Load()),
 		Published: h.count.published.Load(), Acked: h.count.acked.Load(), Delivered: d.Delivered.Load(),
 		Fresh: d.Fresh.Load(), Resumed: d.Resumed.Load(), Gaps: d.Gaps.Load(),
 		Behind: d.Behind.Load(), Refused: h.count.refused.Load(),

@@ -105,7 +105,11 @@ func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeM
 		return err
 	}))
 
-	c.hub = must(app.Hub(&wsfanout.Config{Node: node, Authenticate: identify, Authorize: mayJoin, OnMessage: c.typing}))
+	c.hub = must(app.Hub(&wsfanout.Config{
+		Node: node, Authenticate: identify, Authorize: mayJoin, OnMessage: c.typing,
+		// A page that falls a minute behind gets a gap, and loads the room again.
+		Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxLag: time.Minute} },
+	}))
 	c.outbox = must(app.Outbox(ctx, nil))
 	c.files = must(app.Files(ctx, nil))
 	app.Cron("cleanup", "0 3 * * *", func(ctx context.Context) error {

@@ -40,6 +40,7 @@
 //
 // A connected subscriber that falls behind the hubs' retained messages reads on from the table, page
 // by page and without a gap, unless the hub has such a callback or the topic another SlowPolicy.
+// [wsfanout.TopicOptions.MaxLag] gives a client a gap when it lags too far.
 //
 // A gap is reported as unfilled, so that the client reloads its state, if the client's last message
 // has expired, if more than 10,000 messages or 8 MiB are missing, or if both sides of a network

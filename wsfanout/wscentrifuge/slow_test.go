@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/archive"
@@ -41,4 +43,37 @@ func TestSlowClientReadsOnFromTheStore(t *testing.T) {
 		n.publish(t, "news", messages+1, messages+1)
 		c.receive(messages+1, messages+1)
 	})
+}
+
+func TestMaxLagFailsTheRecoveryOfASlowClient(t *testing.T) {
+	for name, retained := range map[string]int{"from the store": 2000, "from the hub": 16 << 20} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				const messages = 20_000
+				n := start(t, wsfanout.Config{Topic: func(string) wsfanout.TopicOptions {
+					return wsfanout.TopicOptions{MaxBytes: retained, MaxLag: 10 * time.Second}
+				}})
+				archive.AttachPages(n.Hub, numberedPage)
+				c := n.connect(t, "ann")
+				epoch := c.subscribe("news").Epoch
+				n.publish(t, "news", 1, messages)
+
+				var offset uint64
+				push := c.next().Push
+				for ; push.Pub != nil; push = c.next().Push {
+					offset = push.Pub.Offset
+					require.Less(t, offset, uint64(messages), "the client has not skipped ahead")
+					time.Sleep(2 * time.Millisecond)
+				}
+				require.EqualValues(t, 2500, push.GetUnsubscribe().GetCode())
+
+				result := c.recover("news", epoch, offset)
+				require.False(t, result.Recovered)
+				require.EqualValues(t, messages, result.Offset)
+
+				n.publish(t, "news", messages+1, messages+1)
+				c.receive(messages+1, messages+1)
+			})
+		})
+	}
 }

@@ -35,6 +35,7 @@ func metrics(t *prom.Table, s wsfanout.Stats) {
 	t.Gauge("homes_without_copy", "Partitions that this node leads and that have no second copy. With several nodes, a lasting value above 0 is a risk.", float64(s.Solo))
 	t.Gauge("partitions_without_home", "Partitions without a leader in this node's view. Publishes to their topics wait.", float64(s.Orphans))
 	t.Gauge("connections", "Open sockets.", float64(s.Conns))
+	t.Gauge("lagging_clients", "Clients for which a message has waited 10 s, or the topic's MaxLag if that is less.", float64(s.Lagging))
 	t.Gauge("topics", "Topics with subscribers on this node.", float64(s.Topics))
 	t.Gauge("users", "Users with connections on this node.", float64(s.Users))
 	t.Gauge("publishing", "Publishes that await acknowledgement. Growth means that a leader is slow or unreachable.", float64(s.Publishing))

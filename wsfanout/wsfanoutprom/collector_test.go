@@ -41,6 +41,9 @@ func TestMetricsReflectStats(t *testing.T) {
 # HELP nines_wsfanout_connections Open sockets.
 # TYPE nines_wsfanout_connections gauge
 nines_wsfanout_connections{of="x"} 7
+# HELP nines_wsfanout_lagging_clients Clients for which a message has waited 10 s, or the topic's MaxLag if that is less.
+# TYPE nines_wsfanout_lagging_clients gauge
+nines_wsfanout_lagging_clients{of="x"} 3
 # HELP nines_wsfanout_ready 1 while the hub serves its part.
 # TYPE nines_wsfanout_ready gauge
 nines_wsfanout_ready{of="x"} 0
@@ -52,8 +55,8 @@ nines_wsfanout_settled{of="x"} 1
 nines_wsfanout_subscriptions_total{answer="fresh",of="x"} 2
 nines_wsfanout_subscriptions_total{answer="resumed",of="x"} 0
 `
-	r := registry(t, fixed{stats: wsfanout.Stats{Settled: true, Conns: 7, Fresh: 2}, err: wsfanout.ErrClosed}, prometheus.Labels{"of": "x"})
-	require.NoError(t, testutil.GatherAndCompare(r, strings.NewReader(want),
+	r := registry(t, fixed{stats: wsfanout.Stats{Settled: true, Conns: 7, Lagging: 3, Fresh: 2}, err: wsfanout.ErrClosed}, prometheus.Labels{"of": "x"})
+	require.NoError(t, testutil.GatherAndCompare(r, strings.NewReader(want), "nines_wsfanout_lagging_clients",
 		"nines_wsfanout_connections", "nines_wsfanout_ready", "nines_wsfanout_settled", "nines_wsfanout_subscriptions_total"))
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -36,6 +37,8 @@ type Config struct {
 // Counters are delivery's part of wsfanout.Stats.
 type Counters struct {
 	Delivered, Gaps, Resumed, Fresh, Behind, Conflated, Dropped atomic.Uint64
+
+	Lagging atomic.Int64
 }
 
 // Upstream is what delivery needs from the topic protocol. Its methods may take the protocol lock,
@@ -92,6 +95,10 @@ type Delivery struct {
 	presence   *presence.Tracker
 	queries    map[uint64]chan presence.Users // presence queries in flight, by ID
 	lastQuery  uint64
+
+	// Only MeasureLag changes these fields, and the first only while all of delivery is locked.
+	lagMeasuredAt time.Time
+	lagWarnedAt   time.Time
 
 	// These fields need neither exec nor a shard.
 	drained    drainedConns

@@ -74,6 +74,14 @@ func (f *filledSet) cover(id string, offset uint64) {
 	f.upTo[id], f.end = max(f.upTo[id], offset), max(f.end, offset)
 }
 
+// reach returns the highest offset that a fill can have read, or 0. The set may be nil.
+func (f *filledSet) reach() uint64 {
+	if f == nil || f.upTo == nil {
+		return 0
+	}
+	return f.end
+}
+
 // repeats reports whether the subscriber has had a record as a fill. The set may be nil.
 func (f *filledSet) repeats(rec *wire.Record) bool {
 	if f == nil {

@@ -85,6 +85,7 @@ func (d *Delivery) queueFillLocked(p *pendingFill) bool {
 	p.queued = time.Now()
 	f.queue = append(f.queue, p)
 	s.state, s.replay, s.slow = stateFilling, true, false
+	s.trackLag()
 	return true
 }
 

@@ -21,11 +21,12 @@ const (
 // Options are the options of a topic that concern delivery.
 type Options struct {
 	Slow   SlowPolicy
-	Told   bool // subscribers are notified of changes of presence
-	Hidden bool // presence is not tracked
+	MaxLag time.Duration // 0 for no limit
+	Told   bool          // subscribers are notified of changes of presence
+	Hidden bool          // presence is not tracked
 }
 
-// reasonSlow is the reason of a gap that the DropGap policy causes. The engine supplies all others.
+// reasonSlow is the reason of a gap that DropGap or MaxLag causes. The engine supplies all others.
 const reasonSlow = "slow"
 
 // A topic keeps the newest ephemeral message of at most maxKeptEphemerals keys for slow

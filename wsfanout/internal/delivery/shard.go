@@ -19,12 +19,13 @@ type Shard struct {
 	exec   sync.Mutex
 	spare  []*home.Deliver  // an empty buffer that is swapped with events
 	large  []*Topic         // topics with queued events, in the order of their turns
+	behind []*Subscriber    // those whose lag is measured
 	text   []byte           // scratch space for a frame
 	frames []*preparedFrame // scratch space for topicEvent.frames
 
 	busy atomic.Bool // large is not empty
 
-	_ [256 - 140]byte // keeps neighboring shards off each other's cache lines
+	_ [256 - 164]byte // keeps neighboring shards off each other's cache lines
 }
 
 // onlyMessages reports whether e is a delivery without a gap, which needs only its shard.

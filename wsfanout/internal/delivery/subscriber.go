@@ -23,6 +23,7 @@ import (
 //	behind    → filling    pos has left the ring, and a store may have the next page
 //	filling   → behind     FillGap or the store has returned; its messages are sent first
 //	behind    → live       the socket has drained, and the subscriber has reached the ring's end
+//	                       or skips to it with a gap
 //	any       → attaching  the client subscribes again, a record does not follow pos, or pos has
 //	                       left the ring and the SlowPolicy does not close the connection
 //
@@ -59,6 +60,9 @@ type Subscriber struct {
 	index         int             // its index in topic.Subs
 	replay        bool            // it is behind because of a resume, a fill or a hold
 	slow          bool            // it is behind because the client reads too slowly
+	lagTracked    bool            // it is in its shard's list of those that are behind
+	lag           []lagSample     // oldest first
+	skippedTo     uint64          // where MaxLag has moved a gateway's client, until it subscribes again
 	AuthorizedAt  time.Duration   // a removal from before this time does not end it
 	firstMissed   uint64          // the number of the first keptEphemeral it lacks, or 0
 }
@@ -102,6 +106,14 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 	s.reattached, s.answered, s.replay, s.slow = false, false, true, false
 	s.page = nil
 	s.notStored = false
+	s.lag = nil
+
+	// A gateway's client learns of a gap only if its attempt to resume fails.
+	if at.Pos.Offset < s.skippedTo {
+		at = cursor.Cursor{}
+	}
+	s.skippedTo = 0
+
 	s.pos = at.Pos
 	if at.IsZero() {
 		s.lastID = d.newStartMarkerLocked()
@@ -321,15 +333,22 @@ func (d *Delivery) sendRecordLocked(s *Subscriber, rec *wire.Record, p *prepared
 	return true
 }
 
-// reattachLocked resubscribes from the last queued record and keeps the IDs of earlier fills.
+// reattachLocked resubscribes from the last queued record and keeps the lag and the IDs of earlier
+// fills.
 func (d *Delivery) reattachLocked(s *Subscriber) {
 	filled := s.filled
+	lag := s.lag
+	skippedTo := s.skippedTo
+
 	at := cursor.Cursor{Pos: s.pos, Seen: []cursor.Position{s.pos}, Last: s.lastID}
 	if err := d.AttachLocked(s.conn, s.topic.name, s.topic.opts, at, s.ref); err != nil {
 		// This cannot happen: only a new subscription can exceed MaxTopics.
 		d.log.Error("subscription lost", "topic", s.topic.name, "error", err)
 	}
+
 	s.filled, s.reattached, s.answered = filled, true, true
+	s.lag = lag
+	s.skippedTo = skippedTo
 }
 
 // reportGapLocked reports a gap, after which the subscription continues at start.
@@ -337,6 +356,10 @@ func (d *Delivery) reportGapLocked(s *Subscriber, f frame.Server, start cursor.P
 	d.Count.Gaps.Add(1)
 	gap := s.gap(f.Reason)
 	s.pos = start
+	if f.N == 0 { // The new position may be in another log.
+		s.lag = nil
+		s.skippedTo = 0
+	}
 	if s.filled != nil && f.N == 0 && follow.IsLoss(f.Reason) {
 		s.filled.upTo = nil // Offsets from before the loss do not apply to the new log.
 	}
@@ -349,6 +372,7 @@ func (d *Delivery) reportGapLocked(s *Subscriber, f frame.Server, start cursor.P
 func (d *Delivery) awaitDrainLocked(s *Subscriber) {
 	c := s.conn
 	s.awaitingDrain = true
+	s.trackLag()
 	if c.Paused() || c.awaitingDrain.Swap(true) {
 		return
 	}
@@ -405,6 +429,10 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 		d.Count.Delivered.Add(1)
 	}
 	s.fills = nil // Even an empty slice would keep the frames in memory.
+
+	if d.limitLagLocked(s) {
+		return
+	}
 	if !d.sendPageLocked(s) {
 		d.fallBehindLocked(s)
 		return

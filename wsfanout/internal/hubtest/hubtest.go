@@ -20,7 +20,7 @@ type Server struct {
 	Kill func() // stops the hub as a crash would
 }
 
-// Start is like wsfanouttest.Start, with stretched timeouts and without a log.
+// Start is like wsfanouttest.Start, with stretched timeouts and by default without a log.
 func Start(t testing.TB, cfg wsfanout.Config) *Server {
 	t.Helper()
 	return StartAll(t, cfg)[0]
@@ -45,7 +45,9 @@ func launch(t testing.TB, cfg wsfanout.Config) *Server {
 	if cfg.Authorize == nil {
 		cfg.Authorize = func(context.Context, wsfanout.Identity, string) error { return nil }
 	}
-	cfg.Logger = slog.New(slog.DiscardHandler)
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
 	hub, err := wsfanout.New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -28,6 +28,8 @@
 //   - If the source returns an error, including io.ErrUnexpectedEOF, or does not match
 //     PutOptions.Size or SHA256, nothing is stored.
 //   - Of concurrent calls with IfAbsent or the same IfMatch, on any nodes, one succeeds.
+//   - A conditional write that returns fs.ErrExist, ErrPrecondition or ErrBusy has stored nothing.
+//     If a lost response leaves that open, the error is none of these.
 //   - A download that is cut resumes from its offset. It never mixes two versions.
 //   - Attributes belong to the content that they are returned with.
 //   - No key leads out of its store, its Sub view or its bucket prefix.

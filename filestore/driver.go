@@ -13,6 +13,8 @@ import (
 // A driver receives valid keys, keys below Reserved, and the names of files that other programs
 // wrote, which CheckKey may reject. No name has a NUL byte or an empty, "." or ".." segment. A
 // driver that finds another store in place of the one it opened returns ErrNotShared.
+//
+// The Store never passes nil options. A wrapper may pass them to any driver of this library.
 type Driver interface {
 	// Put stores the content of r under key. Either the whole object is visible and durable when
 	// Put returns, or nothing changes.

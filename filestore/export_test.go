@@ -15,3 +15,5 @@ func SetLimits(p *Proof, members, storage, caches time.Duration) {
 		p.timeouts.stale = caches
 	}
 }
+
+var CreateStoreID = (*Proof).createStoreID

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/filestore/internal/outcome"
 	"github.com/nines-go/nines/internal/serving"
 )
 
@@ -170,7 +171,7 @@ func (p *Proof) createStoreID(ctx context.Context) ([]byte, error) {
 		opts.IfAbsent = false
 		_, err = p.cfg.Store.driver.Put(ctx, storeIDKey, strings.NewReader(id), opts)
 	}
-	if err != nil && !errors.Is(err, fs.ErrExist) {
+	if err != nil && !errors.Is(err, fs.ErrExist) && !errors.Is(err, outcome.ErrUnknown) {
 		return nil, err
 	}
 	return p.cfg.Store.read(ctx, storeIDKey)

@@ -15,8 +15,10 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/dirstore"
+	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/internal/nastest"
+	"github.com/nines-go/nines/filestore/internal/outcome"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/timing"
@@ -129,4 +131,22 @@ func TestProofShutdownBeforeRunAndTwice(t *testing.T) {
 	require.NoError(t, p.Shutdown(t.Context()))
 	require.NoError(t, p.Shutdown(t.Context()))
 	require.NoError(t, p.Run(t.Context()))
+}
+
+// The fault imitates a driver that has lost both the race for the ID and the response.
+func TestProofAdoptsTheStoreIDAfterAnUnknownOutcome(t *testing.T) {
+	store, faults := filestoretest.NewFaults(memstore.Open())
+	p := newProof(t, new(fakecluster.Net).Join("a"), store, time.Second)
+	first, err := filestore.CreateStoreID(p, t.Context())
+	require.NoError(t, err)
+
+	faults.Before(func(_ context.Context, op, _ string) error {
+		if op == "put" {
+			return outcome.ErrUnknown
+		}
+		return nil
+	})
+	second, err := filestore.CreateStoreID(p, t.Context())
+	require.NoError(t, err)
+	require.Equal(t, first, second)
 }

@@ -193,7 +193,14 @@ func (r *reader) moveTo(offset int64) bool {
 	if !ok {
 		return false
 	}
-	if _, err := seeker.Seek(offset-r.start, io.SeekStart); err != nil {
+
+	// A wrapper may have read a header from the library's own reader, so that one moves by a
+	// distance. Other readers need to support only io.SeekStart.
+	distance, whence := offset-r.start, io.SeekStart
+	if _, own := r.body.(transfer.Sender); own {
+		distance, whence = offset-r.pos, io.SeekCurrent
+	}
+	if _, err := seeker.Seek(distance, whence); err != nil {
 		return false
 	}
 	r.pos = offset

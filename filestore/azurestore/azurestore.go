@@ -25,6 +25,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/service"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
@@ -103,7 +104,7 @@ func newDriver(cfg Config) (_ *driver, err error) {
 		DisableCompression: true, // Otherwise it unpacks a blob whose encoding is gzip.
 	}
 	opts := &service.ClientOptions{ClientOptions: azcore.ClientOptions{
-		Transport: &http.Client{Transport: transport},
+		Transport: &http.Client{Transport: attempt.Transport{Next: transport, Refused: isThrottled}},
 		Retry:     policy.RetryOptions{RetryDelay: 200 * time.Millisecond},
 		Telemetry: policy.TelemetryOptions{Disabled: true},
 	}}
@@ -130,6 +131,11 @@ func newDriver(cfg Config) (_ *driver, err error) {
 		return nil, err
 	}
 	return &driver{account.NewContainerClient(cfg.Container), s, transport, cfg.ReadOnly}, nil
+}
+
+// isThrottled reports whether Azure itself, and not a proxy, has turned a request away.
+func isThrottled(r *http.Response) bool {
+	return r.Header.Get("X-Ms-Error-Code") == string(bloberror.ServerBusy)
 }
 
 func (d *driver) probe(ctx context.Context) error {
@@ -176,6 +182,8 @@ func (d *driver) stat(ctx context.Context, key string) (_ filestore.Object, putI
 var stallTimeout = 30 * time.Second
 
 func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.GetOptions{})
+
 	return transfer.Download(ctx, stallTimeout, func(ctx context.Context) (io.ReadCloser, filestore.Object, error) {
 		return d.get(ctx, key, opts)
 	})
@@ -224,7 +232,11 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 }
 
 func (d *driver) Delete(ctx context.Context, key string) error {
-	_, err := d.blob(key).Delete(ctx, nil)
+	var attempts attempt.Log
+	_, err := d.blob(key).Delete(attempts.Context(ctx), nil)
+	if attempts.InDoubt() && bloberror.HasCode(err, bloberror.BlobNotFound) {
+		return nil // An earlier attempt may have deleted it.
+	}
 	return translate(ctx, err)
 }
 

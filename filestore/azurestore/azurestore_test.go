@@ -65,6 +65,10 @@ func TestOnAzurite(t *testing.T) {
 	cloudtest.Run(t, cloudtest.Suite{
 		Proxy: e.Proxy, Open: e.open, Block: blockSize, Commits: commits, LostSizes: []int{1, blockSize + 1},
 		SmallPages: func(t *testing.T) { cloudtest.Set(t, &pageSize, 2) }, StallTimeout: &stallTimeout,
+		Throttle: func(r *http.Response) {
+			r.StatusCode = http.StatusServiceUnavailable
+			r.Header.Set("X-Ms-Error-Code", "ServerBusy")
+		},
 	})
 	for name, test := range map[string]func(*testing.T, *emulator){
 		"Open": testOpen, "OverlappingWrites": testOverlappingWrites, "UploadLinks": testUploadLinks,

@@ -2,6 +2,7 @@ package azurestore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"crypto/rand"
@@ -18,6 +19,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
@@ -31,6 +33,8 @@ var errTooLarge = fmt.Errorf("an object can have at most %d bytes", int64(maxObj
 // Put sends small content in one request. It stages larger content in blocks, which stay invisible
 // until it commits their list.
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.PutOptions{})
+
 	if opts.Size > maxObject {
 		return filestore.Object{}, errTooLarge
 	}
@@ -38,28 +42,33 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if err := u.stage(ctx); err != nil {
 		return filestore.Object{}, err
 	}
+
+	var attempts attempt.Log
 	o := opts.Object(key)
-	err := u.commit(ctx, opts, &o)
+	err := u.commit(attempts.Context(ctx), opts, &o)
 	if err == nil {
 		return o, nil
 	}
-	refused := errors.Is(err, filestore.ErrPrecondition) || errors.Is(err, fs.ErrNotExist)
-	if !refused && !errors.Is(err, filestore.ErrBusy) {
+	if !attempt.IsRefusal(err) {
 		return filestore.Object{}, err
 	}
+
 	// The SDK repeats a request whose response was lost, so a Put can conflict with itself.
 	current, putID, statErr := d.stat(ctx, key)
+	refused := errors.Is(err, filestore.ErrPrecondition) || errors.Is(err, fs.ErrNotExist)
+	lookupFailed := statErr != nil && !errors.Is(statErr, fs.ErrNotExist)
 	switch {
 	case putID == u.id:
 		return current, nil
-	case statErr != nil && !errors.Is(statErr, fs.ErrNotExist):
-		err = fmt.Errorf("the outcome of the write is unknown: %w", statErr)
+	case ctx.Err() != nil:
+		err = ctx.Err()
+	case lookupFailed && !refused:
 	case opts.IfAbsent && (refused || statErr == nil):
 		err = fs.ErrExist
 	case opts.IfMatch != "" && (refused || current.Version != opts.IfMatch):
 		err = filestore.ErrPrecondition
 	}
-	return filestore.Object{}, err
+	return filestore.Object{}, attempts.Resolve(ctx, opts, err, attempt.Lookup{Version: current.Version, Err: statErr})
 }
 
 // upload is the state of one Put.

@@ -15,11 +15,14 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/service"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/defaults"
 	"github.com/nines-go/nines/filestore/internal/media"
 )
 
 // SignedURL returns a link with a shared access signature for one blob.
 func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (_ string, err error) {
+	opts = defaults.Sign(key, opts)
+
 	v := sas.BlobSignatureValues{BlobName: blobName(key), ExpiryTime: time.Now().UTC().Add(opts.TTL)}
 	if opts.Method == http.MethodPut {
 		if opts.Size > 0 || opts.ContentType != "" || opts.Filename != path.Base(key) {

@@ -2,6 +2,7 @@ package dirstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding"
@@ -40,6 +41,8 @@ func (d *volume) keepsSpares() bool { return d.local && d.links.Load() == linksW
 func (d *volume) mayBeSpare(fi fs.FileInfo) bool { return d.local && fi.Size() >= minSpare }
 
 func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.AppendOptions{})
+
 	return d.write(ctx, func(st *staged) error {
 		old, err := st.vol.open(ctx, key)
 		if err != nil {

@@ -1,6 +1,7 @@
 package dirstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,8 @@ type opened struct {
 
 // Get opens the file. The reader keeps that content even if the object is replaced or deleted.
 func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.GetOptions{})
+
 	v := d.current.Load()
 	o, err := v.openCached(key)
 	cached := err == nil

@@ -1,6 +1,7 @@
 package dirstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -18,6 +19,8 @@ import (
 // Put writes a temporary file, makes it and its record durable, and then renames it, or links it
 // for IfAbsent. Readers see the old object or the new one, also after a crash.
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.PutOptions{})
+
 	if opts.IfMatch != "" {
 		return filestore.Object{}, fmt.Errorf("IfMatch: %w: a shared directory has no compare-and-set", errors.ErrUnsupported)
 	}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/api/option"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 )
 
 // Config says where a store is and how to sign in.
@@ -88,10 +89,6 @@ func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error)
 	return object(attrs), nil
 }
 
-func (d *driver) Delete(ctx context.Context, key string) error {
-	return translate(ctx, d.bucket.Object(key).Delete(ctx))
-}
-
 func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, error) {
 	attrs, err := d.bucket.Object(to).CopierFrom(d.bucket.Object(from)).Run(ctx)
 	if err != nil {
@@ -110,6 +107,15 @@ func (d *driver) Capabilities() filestore.Capabilities {
 // Close leaves the SDK's client open, because closing it can make a call in flight panic. The
 // client holds only idle connections, which time out.
 func (d *driver) Close() error { return nil }
+
+// note records the result of an attempt, which the SDK passes to the rule for retries.
+func note(attempts *attempt.Log, err error) {
+	if response, ok := errors.AsType[*googleapi.Error](err); ok {
+		attempts.NoteStatus(response.Code)
+	} else if err != nil {
+		attempts.NoteError(err)
+	}
+}
 
 // translate converts an error of the SDK to one of filestore.
 func translate(ctx context.Context, err error) error {

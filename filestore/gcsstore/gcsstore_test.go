@@ -106,11 +106,12 @@ func TestOnFakeGCS(t *testing.T) {
 		Proxy: e.Proxy, Open: e.open, Block: chunkSize, StallTimeout: &stallTimeout,
 		Commits:    func(r *http.Response) bool { return r.Request.Method == http.MethodPost },
 		LostSizes:  []int{4}, // The emulator forgets a resumable upload as soon as it is complete.
+		Throttle:   func(r *http.Response) { r.StatusCode = http.StatusTooManyRequests },
 		SmallPages: func(t *testing.T) { cloudtest.Set(t, &pageSize, 2) },
 	})
 	for name, test := range map[string]func(*testing.T, *emulator){
 		"Open": testOpen, "UploadLinks": testUploadLinks, "Damage": testDamage,
-		"StoredTypePrevails": testStoredTypePrevails,
+		"StoredTypePrevails": testStoredTypePrevails, "RepeatedDelete": testRepeatedDelete,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, e) })
 	}

@@ -1,6 +1,7 @@
 package gcsstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ const maxRaces = 100
 var stallTimeout = 30 * time.Second
 
 func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.GetOptions{})
+
 	return transfer.Download(ctx, stallTimeout, func(ctx context.Context) (io.ReadCloser, filestore.Object, error) {
 		return d.get(ctx, key, opts)
 	})

@@ -6,21 +6,24 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
 	"strconv"
+	"sync/atomic"
 
 	"cloud.google.com/go/storage"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
 const chunkSize = 8 << 20
 
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.PutOptions{})
+
 	target := d.bucket.Object(key)
 	if opts.IfAbsent {
 		target = target.If(storage.Conditions{DoesNotExist: true})
@@ -31,38 +34,61 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		}
 		target = target.If(storage.Conditions{GenerationMatch: generation})
 	}
+
+	var attempts attempt.Log
 	id := rand.Text()
-	attrs, err := upload(ctx, target, r, opts, id)
-	if errors.Is(err, filestore.ErrPrecondition) && (opts.IfAbsent || opts.IfMatch != "") {
-		// The SDK repeats a request whose response was lost, so a Put can conflict with itself.
-		attrs, err = d.bucket.Object(key).Attrs(ctx)
-		switch {
-		case err == nil && attrs.Metadata[metaPut] == id:
-		case err != nil && !errors.Is(err, storage.ErrObjectNotExist):
-			err = fmt.Errorf("the outcome of the write is unknown: %w", translate(ctx, err))
-		case opts.IfAbsent:
-			err = fs.ErrExist
-		default:
-			err = filestore.ErrPrecondition
-		}
+	attrs, err := upload(ctx, target, r, opts, id, &attempts)
+	if err == nil {
+		return object(attrs), nil
 	}
-	if err != nil {
+
+	conditional := opts.IfAbsent || opts.IfMatch != ""
+	refused := errors.Is(err, filestore.ErrPrecondition)
+	doubtful := attempts.InDoubt() && attempt.IsRefusal(err)
+	if maybeOwnWrite := refused || doubtful; !conditional || !maybeOwnWrite {
 		return filestore.Object{}, err
 	}
-	return object(attrs), nil
+
+	// The SDK repeats a request whose response was lost, so a Put can conflict with itself.
+	attrs, lookupErr := d.bucket.Object(key).Attrs(ctx)
+	found := attempt.Lookup{Err: translate(ctx, lookupErr)}
+	if lookupErr == nil {
+		if attrs.Metadata[metaPut] == id {
+			return object(attrs), nil
+		}
+		found.Version = object(attrs).Version
+	}
+
+	if refused && opts.IfAbsent {
+		err = fs.ErrExist
+	}
+	return filestore.Object{}, attempts.Resolve(ctx, opts, err, found)
 }
 
 // upload writes an object, which becomes visible only after r has ended without an error.
-func upload(ctx context.Context, target *storage.ObjectHandle, r io.Reader, opts *filestore.PutOptions, id string) (*storage.ObjectAttrs, error) {
+func upload(
+	ctx context.Context, target *storage.ObjectHandle, r io.Reader, opts *filestore.PutOptions,
+	id string, attempts *attempt.Log,
+) (*storage.ObjectAttrs, error) {
 	var head bytes.Buffer
 	c := expect.NewReader(r, opts)
 	ended, err := c.Next(&head, chunkSize)
 	if err != nil {
 		return nil, err
 	}
+
+	var closing atomic.Bool // No request can complete the upload before the writer is closed.
+	mayRetry := limitedRetries()
+	target = target.Retryer(storage.WithErrorFunc(func(err error) bool {
+		if closing.Load() {
+			note(attempts, err)
+		}
+		return mayRetry(err)
+	}))
+
 	writing, abandon := context.WithCancel(ctx)
 	defer abandon()
-	w := target.Retryer(storage.WithErrorFunc(limitedRetries())).NewWriter(writing)
+	w := target.NewWriter(writing)
 	// The metadata is sent first, so it has the checksum of larger content only if that is given.
 	sum := opts.SHA256
 	w.ChunkSize = chunkSize
@@ -76,6 +102,7 @@ func upload(ctx context.Context, target *storage.ObjectHandle, r io.Reader, opts
 	w.CacheControl, w.ContentDisposition = opts.CacheControl, opts.ContentDisposition
 	w.ContentEncoding, w.ContentLanguage = opts.ContentEncoding, opts.ContentLanguage
 	if _, err = io.Copy(w, io.MultiReader(&head, c)); err == nil {
+		closing.Store(true)
 		err = w.Close()
 	} else if err == c.Err {
 		return nil, err

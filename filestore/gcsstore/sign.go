@@ -14,11 +14,14 @@ import (
 	"cloud.google.com/go/storage"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/defaults"
 	"github.com/nines-go/nines/filestore/internal/media"
 )
 
 // SignedURL returns a link with a V4 signature.
 func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (_ string, err error) {
+	opts = defaults.Sign(key, opts)
+
 	signed := &storage.SignedURLOptions{Scheme: storage.SigningSchemeV4, Method: opts.Method, Insecure: d.insecure}
 	if opts.Method == http.MethodPut {
 		signed.ContentType = opts.ContentType

@@ -2,6 +2,7 @@ package memstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -38,6 +39,8 @@ type driver struct {
 }
 
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.PutOptions{})
+
 	content, err := io.ReadAll(reader{ctx, r})
 	if err != nil {
 		return filestore.Object{}, err
@@ -85,6 +88,8 @@ func (d *driver) checkNestingLocked(key string) error {
 }
 
 func (d *driver) Get(_ context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.GetOptions{})
+
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	o, ok := d.objects[key]

@@ -19,6 +19,7 @@ import (
 	"unicode"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/outcome"
 )
 
 const (
@@ -213,6 +214,7 @@ func (r ctxReader) Read(b []byte) (int, error) {
 // publishAttempts races.
 func (m *Mirror) publish(ctx context.Context, next manifest, isUpgrade func(string) bool) error {
 	caps := m.cfg.Store.Capabilities()
+	failure := ErrConflict
 	for range publishAttempts {
 		var opts filestore.PutOptions
 		attempted := next.Lineage
@@ -225,7 +227,7 @@ func (m *Mirror) publish(ctx context.Context, next manifest, isUpgrade func(stri
 			return err
 		default:
 			next.Lineage = current.Lineage
-			// An earlier attempt may have written this manifest although it reported a conflict.
+			// An earlier attempt may have written this manifest although it reported an error.
 			own := current.Installed.Equal(next.Installed) && current.Lineage == attempted
 			if isUpgrade != nil && !own && !isUpgrade(current.Version) {
 				next.Lineage = rand.Text()
@@ -240,11 +242,13 @@ func (m *Mirror) publish(ctx context.Context, next manifest, isUpgrade func(stri
 		}
 		opts.ContentType = "application/json"
 		_, err = m.cfg.Store.WriteFile(ctx, m.key(next.ID, manifestName), b, &opts)
-		if !errors.Is(err, fs.ErrExist) && !errors.Is(err, filestore.ErrPrecondition) {
+		if errors.Is(err, outcome.ErrUnknown) {
+			failure = err
+		} else if !errors.Is(err, fs.ErrExist) && !errors.Is(err, filestore.ErrPrecondition) {
 			return err
 		}
 	}
-	return ErrConflict
+	return failure
 }
 
 // readManifest returns the manifest of an extension and the object that holds it. The object is

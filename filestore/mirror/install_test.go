@@ -16,6 +16,7 @@ import (
 
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/internal/nastest"
+	"github.com/nines-go/nines/filestore/internal/outcome"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/mirror"
 	"github.com/nines-go/nines/internal/timing"
@@ -79,6 +80,25 @@ func TestConflict(t *testing.T) {
 	_, err := newMirror(t, mirror.Config{Store: slow, Dir: nastest.Scratch(t)}).Install(t.Context(), "x", "lost", bytes.NewReader(bundle(t, version(99))), nil)
 	require.ErrorIs(t, err, mirror.ErrConflict)
 	require.True(t, has(winner, "x", fmt.Sprint(n), false))
+}
+
+// The fault imitates a driver that has lost the response to a write of the manifest.
+func TestInstallRepeatsAWriteWithAnUnknownOutcome(t *testing.T) {
+	store, faults := filestoretest.NewFaults(memstore.Open())
+	m := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)})
+	losses := 1
+	faults.Before(func(_ context.Context, op, key string) error {
+		if op == "put" && strings.HasSuffix(key, "/manifest.json") && losses > 0 {
+			losses--
+			return outcome.ErrUnknown
+		}
+		return nil
+	})
+	install(t, m, "x", 1)
+
+	losses = 100
+	_, err := m.Install(t.Context(), "x", "2", bytes.NewReader(bundle(t, version(2))), nil)
+	require.ErrorIs(t, err, outcome.ErrUnknown)
 }
 
 // Remove races with an Install of the same bundle. The later installation is complete and disabled.

@@ -15,6 +15,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/nines-go/nines/filestore/internal/attempt"
 )
 
 // connect creates the driver's clients. It sends no request.
@@ -29,7 +31,7 @@ func (d *driver) connect() (err error) {
 		}
 		q := c.transport(c.RequestTimeout, roots)
 		s := c.transport(max(slowTimeout, c.RequestTimeout), roots)
-		quick, slow = doomedConns{q}, doomedConns{s}
+		quick, slow = q, s
 		d.closeIdle = func() { q.CloseIdleConnections(); s.CloseIdleConnections() }
 	}
 	d.keys = newKeySource(c, quick)
@@ -49,7 +51,8 @@ func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
 		region = "us-east-1"
 	}
-	transport = plainObjects{checkedResults{folderDeletes{sentBodies{transport}, d.server}}}
+	transport = plainObjects{checkedResults{folderDeletes{sentBodies{doomedConns{transport}}, d.server}}}
+	transport = attempt.Transport{Next: transport, Refused: refusedByServer}
 	if c.MaxRetries > 1 {
 		transport = throttleBackoff{transport, c.RequestTimeout / time.Duration(3*c.MaxRetries)}
 	}

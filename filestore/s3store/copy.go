@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 )
 
 const copiesInFlight = 4 // UploadPartCopy requests of one call
@@ -32,12 +34,22 @@ func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, e
 	if err := d.guard(ctx, to, &filestore.PutOptions{}); err != nil {
 		return filestore.Object{}, err
 	}
-	i, err := d.copyObject(ctx, o, to)
+
+	var attempts attempt.Log
+	i, err := d.copyObject(attempts.Context(ctx), o, to)
 	if isRefusal(err) && !d.canCopy.Load() {
 		return filestore.Object{}, errors.ErrUnsupported
-	} else if err != nil {
-		return filestore.Object{}, d.translateError(ctx, err)
 	}
+
+	err = d.translateError(ctx, err)
+	sourceChanged := errors.Is(err, filestore.ErrPrecondition) || errors.Is(err, fs.ErrNotExist)
+	if sourceChanged && attempts.InDoubt() {
+		err = attempt.Unknown(ctx, err)
+	}
+	if err != nil {
+		return filestore.Object{}, err
+	}
+
 	o.Key, o.Version, o.Modified = to, strings.Trim(i.ETag, `"`), i.LastModified.Truncate(time.Second)
 	return o, nil
 }
@@ -71,6 +83,8 @@ func (d *driver) copyObject(ctx context.Context, from filestore.Object, to strin
 // Append lets the server copy the whole parts of the old content. It downloads the remainder and
 // sends it again with the new content, so that all parts have the same size.
 func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.AppendOptions{})
+
 	o, err := d.source(ctx, key)
 	if err != nil {
 		return filestore.Object{}, err

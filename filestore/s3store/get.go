@@ -63,6 +63,8 @@ func (d *driver) headStored(ctx context.Context, key string, plain minio.ObjectI
 // Get sends its request at once, so that a missing object is an error here and not at the first
 // Read. The content and the attributes are those of one version.
 func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.GetOptions{})
+
 	if err := d.keys.await(ctx); err != nil {
 		return nil, filestore.Object{}, err
 	}

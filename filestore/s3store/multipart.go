@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
@@ -28,6 +29,7 @@ type upload struct {
 	opts    *filestore.PutOptions
 	parts   []minio.CompletePart
 	sending sync.WaitGroup
+	commits attempt.Log
 }
 
 // partSize returns the part size for an object of the given size, which is 0 if unknown.
@@ -100,6 +102,8 @@ func (u *upload) abort(ctx context.Context) { u.d.abort(ctx, u.key, u.id, &u.sen
 func (u *upload) commit(ctx context.Context) (info minio.UploadInfo, err error) {
 	var cond minio.PutObjectOptions
 	condition(&cond, u.opts)
+
+	ctx = u.commits.Context(ctx)
 	err = retryConflicts(ctx, func() (err error) {
 		info, err = u.d.slow.CompleteMultipartUpload(ctx, u.d.cfg.Bucket, u.d.key(u.key), u.id, u.parts, cond)
 		return err

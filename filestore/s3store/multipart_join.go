@@ -32,6 +32,13 @@ func (d *driver) PartLimits() filestore.PartLimits {
 // first place, because S3 fixes the metadata, and so the SHA-256, when an upload begins, and cannot
 // read its parts before it ends.
 func (d *driver) JoinParts(ctx context.Context, key string, parts []filestore.Object, opts *filestore.PutOptions, beforeCommit func() error) (filestore.Object, error) {
+	if opts == nil {
+		opts = &filestore.PutOptions{}
+		for _, part := range parts {
+			opts.Size += part.Size
+		}
+	}
+
 	if err := d.keys.await(ctx); err != nil {
 		return filestore.Object{}, err
 	}
@@ -63,17 +70,17 @@ func (u *upload) join(ctx context.Context, parts []filestore.Object, beforeCommi
 	if err == nil {
 		err = u.d.guard(ctx, u.key, u.opts)
 	}
-	if err == nil {
+	if err == nil && beforeCommit != nil {
 		err = beforeCommit()
 	}
 	if err != nil {
 		return o, err
 	}
 	info, err := u.commit(ctx)
-	switch c := code(err); {
-	case c == "EntityTooSmall", c == "InvalidPart": // The server has other rules for parts.
-		return o, fmt.Errorf("joining these parts: %w: %v", errors.ErrUnsupported, err)
-	case err != nil:
+	if c := code(err); c == "EntityTooSmall" || c == "InvalidPart" { // The server has other rules for parts.
+		err = fmt.Errorf("joining these parts: %w: %v", errors.ErrUnsupported, err)
+	}
+	if err != nil {
 		return u.resolveFailedCommit(ctx, err)
 	}
 	return stored(u.key, info, u.opts.Size, u.opts.SHA256, u.opts), nil
@@ -88,7 +95,7 @@ func (u *upload) resolveFailedCommit(ctx context.Context, err error) (filestore.
 			return filestore.Object{}, fmt.Errorf("%w: there are objects below it", filestore.ErrInvalidKey)
 		}
 	}
-	return d.resolveFailedWrite(ctx, u.key, u.marker, u.opts, err)
+	return d.resolveFailedWrite(ctx, u.key, u.marker, u.opts, &u.commits, err)
 }
 
 func (u *upload) joinPart(ctx context.Context, from filestore.Object, number int) (minio.CompletePart, error) {

@@ -2,6 +2,7 @@ package s3store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -15,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/attempt"
 	"github.com/nines-go/nines/filestore/internal/expect"
 	"github.com/nines-go/nines/internal/backoff"
 )
@@ -35,6 +37,8 @@ func newID() string {
 // Put sends content that fits into one part in a single request, and longer content as a multipart
 // upload.
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.PutOptions{})
+
 	if err := d.ensureProbed(ctx); err != nil {
 		return filestore.Object{}, err
 	}
@@ -75,9 +79,11 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if isOwn(key) && d.versioned.Load() {
 		replaced, _ = d.head(ctx, key)
 	}
-	info, err := d.send(ctx, key, first, sum, put)
+
+	var attempts attempt.Log
+	info, err := d.send(attempts.Context(ctx), key, first, sum, put)
 	if err != nil {
-		return d.resolveFailedWrite(ctx, key, id, opts, err)
+		return d.resolveFailedWrite(ctx, key, id, opts, &attempts, err)
 	}
 
 	if info.VersionID != "" && info.VersionID != replaced.VersionID {
@@ -142,25 +148,33 @@ func retryConflicts(ctx context.Context, write func() error) error {
 
 // resolveFailedWrite interprets a failed write. If the first response was lost, the repeated
 // request fails because of its own object, which id identifies, and the write has in fact
-// succeeded.
-func (d *driver) resolveFailedWrite(ctx context.Context, key, id string, opts *filestore.PutOptions, err error) (filestore.Object, error) {
+// succeeded. If that object has been replaced since, the outcome is unknown.
+func (d *driver) resolveFailedWrite(
+	ctx context.Context, key, id string, opts *filestore.PutOptions, attempts *attempt.Log, err error,
+) (filestore.Object, error) {
 	refused := failedCondition(err)
-	maybeOwnWrite := refused || isConflict(err) || code(err) == "NoSuchUpload"
-	if id != "" && maybeOwnWrite {
-		if i, err := d.head(ctx, key); err == nil {
-			if i.Metadata.Get("X-Amz-Meta-"+metaPut) == id {
-				return d.object(i), nil
-			}
+	collided := refused || isConflict(err) || code(err) == "NoSuchUpload"
+	err = d.translateError(ctx, err)
+	doubtful := attempts.InDoubt() && attempt.IsRefusal(err)
+
+	var found attempt.Lookup
+	if maybeOwnWrite := collided || doubtful; id != "" && maybeOwnWrite {
+		i, headErr := d.head(ctx, key)
+		if headErr == nil && i.Metadata.Get("X-Amz-Meta-"+metaPut) == id {
+			return d.object(i), nil
+		}
+		if headErr == nil {
 			otherVersion := opts.IfMatch != "" && opts.IfMatch != i.ETag
 			refused = refused || opts.IfAbsent || otherVersion
 		}
+		found = attempt.Lookup{Version: i.ETag, Err: headErr}
 	}
 
-	switch err = d.translateError(ctx, err); {
+	switch {
 	case refused && opts.IfAbsent:
 		err = fs.ErrExist
 	case refused, errors.Is(err, fs.ErrNotExist) && opts.IfMatch != "":
 		err = filestore.ErrPrecondition
 	}
-	return filestore.Object{}, err
+	return filestore.Object{}, attempts.Resolve(ctx, opts, err, found)
 }

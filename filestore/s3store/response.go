@@ -69,23 +69,28 @@ const preconditionFailed = `<Error><Code>PreconditionFailed</Code></Error>`
 
 // doomedConns is a RoundTripper that closes the connection on which MinIO has refused a conditional
 // write. MinIO closes it too, but does not say so, and the next request would lose an attempt on it.
-//
-// It cannot wrap a caller's Transport, which may read the body and so release the connection.
-type doomedConns struct{ next *http.Transport }
+// If that request were a conditional write, its outcome would also be in doubt.
+type doomedConns struct{ next http.RoundTripper }
 
 func (t doomedConns) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPut && r.Method != http.MethodPost {
 		return t.next.RoundTrip(r)
 	}
 	var conn atomic.Pointer[net.Conn]
-	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { conn.Store(&i.Conn) }}
+	trace := &httptrace.ClientTrace{
+		GotConn: func(i httptrace.GotConnInfo) { conn.Store(&i.Conn) },
+		// A caller's Transport may read the body, after which the connection serves other requests.
+		PutIdleConn: func(error) { conn.Store(nil) },
+	}
 	res, err := t.next.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+
+	held := conn.Load()
 	if err != nil || res.StatusCode != http.StatusPreconditionFailed || res.ProtoMajor != 1 ||
-		res.Header.Get("Server") != "MinIO" || res.ContentLength <= 0 || conn.Load() == nil {
+		res.Header.Get("Server") != "MinIO" || res.ContentLength <= 0 || held == nil {
 		return res, err
 	}
 	// Reading the body would let another request take the connection.
-	_, _ = (*conn.Load()).Close(), res.Body.Close()
+	_, _ = (*held).Close(), res.Body.Close()
 	res.Body = io.NopCloser(strings.NewReader(preconditionFailed))
 	res.ContentLength = int64(len(preconditionFailed))
 	return res, nil

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"strings"
+
+	"github.com/minio/minio-go/v7"
 )
 
 // maxResult bounds the result documents that are read, in bytes. A page of the longest keys has
@@ -43,6 +45,21 @@ func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	res.Body, res.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	return res, nil
+}
+
+// refusedByServer reports whether a server error says that nothing was stored. Status 503 without
+// an error document may come from a proxy that has lost the real response. A refusal has status 500
+// if checkedResults has found it in a body.
+func refusedByServer(res *http.Response) bool {
+	body, _ := io.ReadAll(io.LimitReader(res.Body, maxResult)) // A cut document does not parse.
+	_ = res.Body.Close()
+	res.Body = io.NopCloser(bytes.NewReader(body))
+
+	var failure minio.ErrorResponse
+	if xml.Unmarshal(body, &failure) != nil {
+		return false
+	}
+	return isThrottled(res.StatusCode) || failure.Code == "SlowDown" || isConflict(failure) || failedCondition(failure)
 }
 
 // rootElement returns the name of a document's first element, or "" if it has none.

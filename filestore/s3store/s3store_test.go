@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/optionstest"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
@@ -50,6 +51,11 @@ func TestConformance(t *testing.T) {
 		t.Logf("%+v", open(t, config(t, server)).Capabilities())
 		filestoretest.Run(t, func(t *testing.T) *filestore.Store { return open(t, config(t, server)) })
 	})
+}
+
+func TestDriverAcceptsNilOptions(t *testing.T) {
+	t.Parallel()
+	optionstest.AcceptsNil(t, open(t, config(t, lab.SharedS3(t))))
 }
 
 func onEachServer(t *testing.T, test func(t *testing.T, name string, server *lab.S3Server)) {

@@ -16,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/defaults"
 	"github.com/nines-go/nines/filestore/internal/media"
 )
 
@@ -44,6 +45,8 @@ func UploadHeader(cfg Config, opts *filestore.SignOptions) http.Header {
 // SignedURL computes a link locally. Only the guard of an upload and the type of an inline download
 // need requests.
 func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (string, error) {
+	opts = defaults.Sign(key, opts)
+
 	if err := d.keys.await(ctx); err != nil {
 		return "", err
 	}

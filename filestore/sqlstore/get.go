@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -31,6 +32,8 @@ func (db database) find(ctx context.Context, key, content string) (row, error) {
 func (d *driver) Get(
 	ctx context.Context, key string, opts *filestore.GetOptions,
 ) (io.ReadCloser, filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.GetOptions{})
+
 	r, err := d.db.find(ctx, key, "content")
 	if err != nil {
 		return nil, filestore.Object{}, err

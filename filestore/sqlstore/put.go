@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -25,6 +26,8 @@ var errChunksLost = errors.New("the database no longer has the start of the uplo
 func (d *driver) Put(
 	ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions,
 ) (filestore.Object, error) {
+	opts = cmp.Or(opts, &filestore.PutOptions{})
+
 	if len(key) > filestore.MaxKey {
 		return filestore.Object{}, filestore.CheckKey(key)
 	}

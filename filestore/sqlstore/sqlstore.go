@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/defaults"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
@@ -152,6 +153,8 @@ func (d *driver) noteChange(ctx context.Context) {
 }
 
 func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (string, error) {
+	opts = defaults.Sign(key, opts)
+
 	if d.signer == nil {
 		return "", fmt.Errorf("%w: set sqlstore.Config.Signer", errors.ErrUnsupported)
 	}

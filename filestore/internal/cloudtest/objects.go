@@ -23,6 +23,7 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/optionstest"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -36,6 +37,8 @@ type Suite struct {
 	// the LostSizes is written while that response is lost.
 	Commits   func(*http.Response) bool
 	LostSizes []int
+	// Throttle turns an empty response into the one with which the service throttles.
+	Throttle func(*http.Response)
 	// SmallPages makes the driver list two entries at a time until the test ends.
 	SmallPages func(*testing.T)
 	// StallTimeout is the driver's variable.
@@ -48,10 +51,12 @@ func Run(t *testing.T, e Suite) {
 	for name, test := range map[string]func(*testing.T, Suite){
 		"Listing": testListing, "LargeObjects": testLargeObjects, "LostResponse": testLostResponse,
 		"Throttling": testThrottling, "GzipRanges": testGzipRanges, "InlineLinks": testInlineLinks,
-		"Stalls": testStalls,
+		"Stalls": testStalls, "OvertakenWrite": testOvertakenWrite,
+		"ThrottledRefusal": testThrottledRefusal, "LostDeletion": testLostDeletion,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, e) })
 	}
+	t.Run("NilOptions", func(t *testing.T) { optionstest.AcceptsNil(t, e.Open(t)) })
 }
 
 // Set changes a variable until the test ends.

@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/optionstest"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/filestore/sqlstore"
 	"github.com/nines-go/nines/internal/expiring/expiringtest"
@@ -74,6 +75,7 @@ func TestConformance(t *testing.T) {
 		delete(databases, "sqlite") // Each adds SQLite with stricter settings.
 	}
 	expiringtest.Each(t, databases, func(t *testing.T, db *nines.DB) {
+		optionstest.AcceptsNil(t, open(t, db))
 		filestoretest.Run(t, func(t *testing.T) *filestore.Store {
 			s := open(t, db)
 			expiringtest.Exec(t, db, `DELETE FROM nines_files`)

@@ -111,6 +111,25 @@ func TestLeaderThatCannotPrepareResigns(t *testing.T) {
 	})
 }
 
+func TestSlowLeaderIsPreparingAndHealthy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		loaded := make(chan struct{})
+		a, b := runPair(t, func(_ string, e *election.Elector) {
+			e.BeforeLead(func(context.Context, uint64) error { return nil })
+			e.BeforeLead(func(context.Context, uint64) error { <-loaded; return nil })
+		})
+
+		time.Sleep(time.Minute)
+		assert.True(t, a.Stats().Preparing)
+		assert.False(t, b.Stats().Preparing)
+		assert.NoError(t, a.Check(t.Context()))
+
+		close(loaded)
+		synctest.Wait()
+		assert.False(t, a.Stats().Preparing)
+	})
+}
+
 func TestLeaderSaysThatItCannotPrepare(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var cured atomic.Bool

@@ -20,6 +20,10 @@ type Stats struct {
 	Fault    string // the error of the last statement, if it failed
 	Pooler   bool   // a transaction pooler was detected, so session locks are not used
 
+	// Preparing is set while this process holds a term, and a function of BeforeLead has yet to
+	// succeed.
+	Preparing bool
+
 	TermsWon, TermsLost uint64 // leaderships of this process that began and ended
 	Looks               uint64 // reads of the lease
 	Acquires            uint64 // attempts to take it
@@ -40,6 +44,7 @@ func (e *Elector) Stats() Stats {
 	st := e.stats
 	st.Name, st.State, st.Running, st.Fault = e.cfg.Name, s, e.running, e.fault
 	st.Fenced, st.Unfenced = e.fenced != nil, e.unfenced != nil
+	st.Preparing = st.Fenced && e.preparations > 0 && !e.preparedLocked(e.unfenced)
 	return st
 }
 

@@ -49,3 +49,34 @@ func TestDeployOfAReleaseThatCannotLeadAndItsRepair(t *testing.T) {
 	deploy()
 	expect(t, 0, "wait", "-expect=3", "-leader", "-stable=1ms")
 }
+
+func TestWaitForALeaderThatIsStillPreparing(t *testing.T) {
+	loaded := make(chan struct{})
+	c := hatest.Start(t, 2, func(_ context.Context, app *ha.App) (http.Handler, error) {
+		elector, err := app.Elector(nil)
+		if err != nil {
+			return nil, err
+		}
+
+		elector.BeforeLead(func(ctx context.Context, _ uint64) error {
+			select {
+			case <-loaded:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
+		return app.Console(console.Config{Authorize: console.RequireToken("secret")}), nil
+	}, nil)
+	t.Setenv("NINES_URL", c.Nodes[1].URL)
+	t.Setenv("NINES_TOKEN", "secret")
+
+	timing.Eventually(t, func() bool {
+		code, out := run(t, "wait", "-expect=2", "-leader", "-stable=1ms", "-within=800ms")
+		return code == 1 && strings.Contains(out, "is still preparing to lead")
+	})
+	expect(t, 0, "wait", "-expect=2")
+
+	close(loaded)
+	expect(t, 0, "wait", "-expect=2", "-leader", "-stable=1ms")
+}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +24,14 @@ type history struct {
 	// Nodes that cannot lead take turns, and a status between two attempts shows no error.
 	leaderErr   error
 	leaderErrAt time.Time
+
+	preparing map[string]preparation // by election
+}
+
+// A preparation is the last report of a leader whose functions of BeforeLead had not yet succeeded.
+type preparation struct {
+	node string
+	at   time.Time
 }
 
 func isReady(n console.NodeStatus) bool {
@@ -45,6 +54,47 @@ func (g *goal) observe(doc console.Status, now time.Time) {
 	} else if now.Sub(g.leaderErrAt) >= g.stable {
 		g.leaderErr = nil
 	}
+
+	if g.leader {
+		g.observePreparations(doc, now)
+	}
+}
+
+// observePreparations updates g.preparing. Preparing is no failure, so the time of -stable does not
+// begin again when it ends. A status between two leaders does not show that it has ended.
+func (g *goal) observePreparations(doc console.Status, now time.Time) {
+	if g.preparing == nil {
+		g.preparing = map[string]preparation{}
+	}
+	// The next leader may have no console.
+	maps.DeleteFunc(g.preparing, func(_ string, p preparation) bool { return now.Sub(p.at) >= g.stable })
+
+	for _, n := range doc.Nodes {
+		for _, card := range n.Cards {
+			var elector struct {
+				Name              string
+				Fenced, Preparing bool
+			}
+			if !n.Stats(card.Name, &elector) || !elector.Fenced {
+				continue
+			}
+
+			if elector.Preparing {
+				g.preparing[elector.Name] = preparation{node: g.program.label(doc, n), at: now}
+			} else if g.preparing[elector.Name].at.Before(now) { // One status can show two leaders.
+				delete(g.preparing, elector.Name)
+			}
+		}
+	}
+}
+
+// unprepared returns an error for each election whose leader is still preparing.
+func (h *history) unprepared() (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(h.preparing)) {
+		errs = append(errs, fmt.Errorf("%s is still preparing to lead election %q: "+
+			"check what its functions of BeforeLead wait for, or raise -within", h.preparing[name].node, name))
+	}
+	return errs
 }
 
 // checkLeaders returns an error if the goal needs leaders, and an election has no working one.

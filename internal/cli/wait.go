@@ -161,6 +161,7 @@ func (g *goal) check(doc console.Status, now time.Time) (id string, _ error) {
 	if g.leaderErr != nil {
 		obstacles = append(obstacles, g.leaderErr)
 	}
+	obstacles = append(obstacles, g.unprepared()...)
 	if ready < g.webNodes {
 		obstacles = append(obstacles, fmt.Errorf("%d of %d web nodes are ready", ready, g.webNodes))
 	}

@@ -35,6 +35,34 @@ func TestStable(t *testing.T) {
 	}
 }
 
+func TestPreparingLeader(t *testing.T) {
+	card := func(name, stats string) console.CardStatus {
+		return console.CardStatus{Name: name, Stats: []byte(stats)}
+	}
+	preparing := card("leader", `{"name":"app","fenced":true,"preparing":true}`)
+	cards := map[rune][]console.CardStatus{
+		'p': {preparing},
+		'l': {card("leader", `{"name":"app","fenced":true,"preparing":false}`)},
+		'o': {card("leader", `{"name":"app","fenced":true}`)},
+		'f': {card("leader", `{"name":"app","fenced":false,"preparing":false}`)},
+		'2': {preparing, card("leader 2", `{"name":"other","fenced":true,"preparing":false}`)},
+		'c': {card("kitchen", `{"preparing":true}`)},
+	}
+
+	// Each character is a second, in which the node prepares (p), leads (l), leads with an older
+	// release (o), follows (f), prepares in one of two elections (2), or has a card of its own (c).
+	// The goal must be reached in the last second only.
+	for _, seconds := range []string{"ppll", "ppppppl", "ppppfpfpl", "ppppfff", "oooo", "22222l", "cccc"} {
+		g := goal{program: new(Program), webNodes: 1, leader: true, stable: 3 * time.Second}
+
+		for i, state := range seconds {
+			web := console.NodeStatus{ID: "1", Name: "web", State: "alive", Ready: new(true), Cards: cards[state]}
+			_, err := g.check(console.Status{Nodes: []console.NodeStatus{web}}, time.Unix(int64(i), 0))
+			require.Equal(t, i == len(seconds)-1, err == nil, "second %d of %s: %v", i, seconds, err)
+		}
+	}
+}
+
 func TestGoal(t *testing.T) {
 	type node = console.NodeStatus
 	copying := []console.CardStatus{{Name: "sockets", Stats: []byte(`{"settled":false,"homes":512}`)}}

@@ -121,8 +121,9 @@ func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, tr
 // It normally returns at once. If it cannot tell whether the lease is over, it watches the lease
 // first: for 3 s after a restart or failover of the database, and for up to the holder's TTL if the
 // clocks disagree. That time counts from the first call on the pool, so if ctx ends sooner, a later
-// call of TryLock or Lock continues the wait. If the pool holds 100 mutexes or more and their
-// renewals are late, TryLock first waits up to 3 s for those.
+// call of TryLock or Lock continues the wait. On MySQL and MariaDB, a call that has the time for the
+// whole wait begins it again. If the pool holds 100 mutexes or more and their renewals are late,
+// TryLock first waits up to 3 s for those.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) { return m.lock(ctx, false) }
 
 // Owner returns the MutexOptions.Owner of the current holder, or "" if the mutex is free or its
@@ -263,6 +264,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		}
 		delay := backoff.Delay(try, 4*time.Millisecond, 300*time.Millisecond)
 		if err := backoff.Sleep(ctx, delay); err != nil {
+			c.GiveUp()
 			return nil, errors.Join(err, last)
 		}
 	}

@@ -17,7 +17,11 @@ type lockFunc func(*election.Mutex, context.Context) (*election.Lock, error)
 
 // request takes and releases a mutex within a deadline of 2 s, with a new Mutex as a handler would.
 func request(t *testing.T, db election.DB, name string, lock lockFunc) error {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	return requestWithin(t, db, name, lock, 2*time.Second)
+}
+
+func requestWithin(t *testing.T, db election.DB, name string, lock lockFunc, deadline time.Duration) error {
+	ctx, cancel := context.WithTimeout(t.Context(), deadline)
 	defer cancel()
 
 	held, err := lock(steadyMutex(t, db, name), ctx)

@@ -36,6 +36,8 @@ type Contender struct {
 	clock  func() core.Now
 
 	watch
+	began    time.Time // when this call first read seen; since may be from an earlier call
+	watching bool      // this call has chosen to count from began; see excludesFailback
 }
 
 // NewContender returns a contender for the mutex called name. pool identifies the pool of db.
@@ -149,12 +151,24 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 	renewed := c.seen.Identity != "" && o.Beat != c.seen.Beat
 	if o.Row != c.seen {
 		c.watch = sightings.resume(c.pool, c.Name, o.Row)
+		c.began = time.Now()
+		c.watching = false
 	}
 
 	wait, valid := o.requiredSilence(now, serverAge)
+	silent := time.Since(c.since) >= wait
+	if c.Dialect == dialect.MySQL {
+		excluded, err := c.excludesFailback(ctx, o, now)
+		if err != nil {
+			c.watch = watch{}
+			return nil, err
+		}
+		silent = silent && excluded
+	}
+
 	// The row names this contender if the response to its COMMIT was lost.
 	mine := o.Holder == c.holder && o.Server == o.Identity && !o.JustRestarted
-	if mine || time.Since(c.since) >= wait {
+	if mine || silent {
 		return c.take(ctx)
 	}
 
@@ -185,17 +199,7 @@ func (c *Contender) read(ctx context.Context) (o observation, serverAge time.Dur
 	if o.Identity == core.Standby {
 		return o, 0, errStandby
 	}
-	if c.Dialect != dialect.MySQL || serverAge < baseTTL {
-		return o, serverAge, nil
-	}
-
-	// A MySQL server keeps its identity when it becomes the master again, and an idle pool may have
-	// missed the other one.
-	written, err := c.lastForeignWrite(short, o.Identity)
-	if err != nil {
-		return o, 0, err
-	}
-	return o, sightings.noteForeignWrite(c.pool, o, written), nil
+	return o, serverAge, nil
 }
 
 func (c *Contender) take(ctx context.Context) (*Grant, error) {

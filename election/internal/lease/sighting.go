@@ -1,12 +1,10 @@
 package lease
 
 import (
-	"context"
 	"sync"
 	"time"
 
 	"github.com/nines-go/nines/election/internal/core"
-	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // maxSightings bounds the pools that have a sighting, and the rows of each. Forgetting one is safe:
@@ -28,10 +26,12 @@ type sighting struct {
 	identity string
 	// since is when the server first showed a row that another one has written, or zero.
 	since time.Time
-	// newest bounds the times, in milliseconds, of what other servers had written by then.
-	newest uint64
 	// rows has, by name, the mutexes whose holder may have died.
 	rows map[string]watch
+
+	// These are used only on MySQL; see excludesFailback.
+	tenure   tenure
+	canceled bool // a call that seemed to have the time to watch its row has ended early
 }
 
 // A watch is the observation of one row that has not changed.
@@ -57,44 +57,35 @@ func (s *sightingSet) noteServer(pool any, o observation) time.Duration {
 	last := s.sightingLocked(pool, o.Identity)
 	if last.since.IsZero() {
 		last.since = time.Now()
-		last.newest = termAt(o.micros)
 	}
 	return time.Since(last.since)
 }
 
-// noteForeignWrite corrects the result of noteServer with that of lastForeignWrite. A write after the
-// sighting began shows that another server has been the master meanwhile, so it begins again.
-func (s *sightingSet) noteForeignWrite(pool any, o observation, millis uint64) time.Duration {
+// tenure returns what beginTenure and noteCanceled have recorded.
+func (s *sightingSet) tenure(pool any) (t tenure, canceled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	last := s.pools[pool]
-	if last == nil || last.identity != o.Identity || last.since.IsZero() {
-		return 0
+	if last := s.pools[pool]; last != nil {
+		return last.tenure, last.canceled
 	}
-
-	if millis > last.newest {
-		last.since = time.Now()
-		last.newest = max(millis, termAt(o.micros))
-		clear(last.rows)
-	}
-	return time.Since(last.since)
+	return tenure{}, false
 }
 
-// lastForeignWrite returns when a MySQL server other than identity last acquired a lease or renewed
-// a mutex, in milliseconds by its own clock. A term is the time of its acquisition, but the term of
-// sweptRow, which new rows inherit, trails the clock by sweepInterval.
-func (s *Store) lastForeignWrite(ctx context.Context, identity string) (uint64, error) {
-	const query = `SELECT CAST(COALESCE(MAX(GREATEST(term, CASE
-			WHEN name=? OR beat=0 THEN term+?
-			WHEN name LIKE 'mutex:%' AND holder LIKE '%@%'
-				THEN expires_us DIV 1000 - CAST(SUBSTRING_INDEX(holder,'@',-1) AS SIGNED)
-			ELSE 0 END)), 0) AS SIGNED)
-		FROM nines_lease_beats WHERE server<>?`
-	return withConn(ctx, s.pin, func(c *connbudget.Conn) (millis uint64, err error) {
-		err = c.QueryRowContext(ctx, query, sweptRow, sweepInterval.Milliseconds(), identity).Scan(&millis)
-		return millis, err
-	})
+func (s *sightingSet) beginTenure(pool any, identity string, t tenure) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.sightingLocked(pool, identity).tenure = t
+}
+
+func (s *sightingSet) noteCanceled(pool any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if last := s.pools[pool]; last != nil {
+		last.canceled = true
+	}
 }
 
 // resume returns the watch that an earlier call has saved for exactly this row, or else a new one.

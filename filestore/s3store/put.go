@@ -80,6 +80,11 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		replaced, _ = d.head(ctx, key)
 	}
 
+	conditional := opts.IfAbsent || opts.IfMatch != ""
+	if conditional && d.server().realFolders {
+		defer d.queue.await(ctx, key, d.cfg.RequestTimeout)()
+	}
+
 	var attempts attempt.Log
 	info, err := d.send(attempts.Context(ctx), key, first, sum, put)
 	if err != nil {

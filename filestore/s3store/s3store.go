@@ -53,6 +53,7 @@ type driver struct {
 	prefix string
 
 	aborts    aborts
+	queue     keyQueue
 	closeIdle func()
 	sse       encrypt.ServerSide
 

@@ -3,8 +3,10 @@ package dbrouter
 import (
 	"context"
 	"regexp"
+	"slices"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/gate"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -23,6 +25,21 @@ func (t *topology) classifyOn(s *source, err error) Fault {
 		return FaultBusy
 	}
 	return fault
+}
+
+// poolerGates returns the gates of the router's sources that have the same address as s.
+func (s *source) poolerGates() (gates []*gate.Gate) {
+	r := s.router.Load()
+	if r == nil || r.top.Load() == nil {
+		return nil
+	}
+
+	for _, other := range r.top.Load().sources() {
+		if slices.Equal(other.hosts, s.hosts) {
+			gates = append(gates, other.gate)
+		}
+	}
+	return gates
 }
 
 // sentinel is the source's gate.Sentinel. It has a connection of its own, and ends with the source.

@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/wake"
@@ -52,6 +53,7 @@ type source struct {
 	endLifetime context.CancelFunc
 
 	pooler bool
+	hosts  []string   // the addresses in dsn
 	gate   *gate.Gate // closes only behind a pooler; shared with the candidates of discovery
 	slack  stretch.Slack
 	router atomic.Pointer[Router] // set when the source is installed
@@ -120,7 +122,8 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	s.state.lagBytes, s.state.lagTime = -1, -1
 	s.lifetime, s.endLifetime = context.WithCancel(context.Background())
 	s.pooler = cfg.Pooler
-	s.gate = new(gate.Gate)
+	s.hosts = datasource.Hosts(dsn)
+	s.gate = &gate.Gate{Group: s.poolerGates}
 	s.slack.Set(cfg.slack.Of(0) > 0)
 	s.lastProbe.Store(unprobed)
 	s.servers.conns, s.servers.seen = map[string]int{}, map[string]time.Time{}

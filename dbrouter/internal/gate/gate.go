@@ -2,21 +2,21 @@
 //
 // A paused or busy PgBouncer accepts logins and queues their queries. It counts a queued client
 // against max_client_conn even after that has disconnected, so each probe that gives up leaves one
-// behind. After a timeout, probes therefore wait at a gate in this process. Only a few sentinels
-// wait in the pooler's queue, and the first response opens the gate.
+// behind. After a timeout, probes therefore wait at a gate in this process. Only sentinels wait at
+// the pooler, and the first response opens the gate.
+//
+// A sentinel cannot tell whether it is queued or has been given a connection to a lost server, so
+// more follow on a schedule. The earlier ones stay: for each queued client that has left, PgBouncer
+// would have to replace a server connection when it resumes. They leave it room to reach a new
+// server, because the probe that timed out has given up its own connection.
 package gate
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
-
-// intervals holds the time between the newest sentinel and the next, by the number that wait. One
-// is not enough, because its connection may die unnoticed or lead to the busy one of two poolers.
-var intervals = [...]time.Duration{0, 3 * time.Second, 30 * time.Second}
 
 const (
 	// sentinelTTL is above PgBouncer's default query_wait_timeout, which clears its queue.
@@ -29,8 +29,11 @@ const (
 // closedFor is how long the gate has been closed.
 type Sentinel func(ctx context.Context, closedFor time.Duration, loggedIn func()) error
 
-// A Gate belongs to one data source. The zero value is open. It is safe for concurrent use.
+// A Gate belongs to one data source. It starts open, and is safe for concurrent use.
 type Gate struct {
+	// Group returns the gates of the data sources behind the same pooler. It is required.
+	Group func() []*Gate
+
 	closure atomic.Pointer[closure] // nil while it is open
 }
 
@@ -39,18 +42,14 @@ type closure struct {
 	since  time.Time
 	opened chan struct{}
 	wg     sync.WaitGroup // never waited for, since each sentinel ends with its context
-
-	mu      sync.Mutex
-	waiting []*attempt // oldest first
+	watch  atomic.Pointer[watch]
 }
 
-// An attempt is one run of a Sentinel.
-type attempt struct {
-	began    time.Time
-	cancel   context.CancelFunc
-	loggedIn atomic.Bool
-	done     chan struct{}
-	err      error // set before done is closed
+// A watch is a series of sentinels. It ends when the newest fails or the gate opens.
+type watch struct {
+	sent atomic.Pointer[time.Time] // when the last sentinel logged in, or nil
+	done chan struct{}
+	err  error // set before done is closed
 }
 
 // Close closes the gate, if it is open.
@@ -66,34 +65,25 @@ func (g *Gate) Open() {
 }
 
 func (g *Gate) end(c *closure) {
-	if !g.closure.CompareAndSwap(c, nil) {
-		return
+	if g.closure.CompareAndSwap(c, nil) {
+		close(c.opened)
 	}
-
-	close(c.opened)
-	time.AfterFunc(drainTimeout, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for _, a := range c.waiting {
-			a.cancel()
-		}
-	})
 }
 
-// Wait returns nil when the gate is open, and starts sentinel if another is due. It fails if the
-// newest sentinel does, and with context.DeadlineExceeded after timeout.
+// Wait returns nil when the gate is open, and starts sentinel unless one is running. It fails if
+// the newest one does, and with context.DeadlineExceeded after timeout.
 func (g *Gate) Wait(ctx context.Context, timeout time.Duration, sentinel Sentinel) error {
 	c := g.closure.Load()
 	if c == nil {
 		return nil
 	}
 
-	newest := g.startIfDue(ctx, c, sentinel)
+	w := g.join(context.WithoutCancel(ctx), c, sentinel)
 	select {
 	case <-c.opened:
 		return nil
-	case <-newest.done:
-		return newest.err
+	case <-w.done:
+		return w.err
 	case <-time.After(timeout):
 		return context.DeadlineExceeded
 	case <-ctx.Done():
@@ -101,32 +91,60 @@ func (g *Gate) Wait(ctx context.Context, timeout time.Duration, sentinel Sentine
 	}
 }
 
-// startIfDue returns the newest attempt.
-func (g *Gate) startIfDue(ctx context.Context, c *closure, sentinel Sentinel) *attempt {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if n := len(c.waiting); n > 0 {
-		newest := c.waiting[n-1]
-		due := n < len(intervals) && newest.loggedIn.Load() && time.Since(newest.began) >= intervals[n]
-		if !due {
-			return newest
+// join returns the closure's watch, and starts one if there is none.
+func (g *Gate) join(ctx context.Context, c *closure, sentinel Sentinel) *watch {
+	w := &watch{done: make(chan struct{})}
+	for !c.watch.CompareAndSwap(nil, w) {
+		if running := c.watch.Load(); running != nil {
+			return running
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sentinelTTL)
-	a := &attempt{began: time.Now(), cancel: cancel, done: make(chan struct{})}
-	c.waiting = append(c.waiting, a)
 	c.wg.Go(func() {
-		defer close(a.done)
-		defer cancel()
-		a.err = sentinel(ctx, time.Since(c.since), func() { a.loggedIn.Store(true) })
-		if a.err == nil {
-			g.end(c)
+		for another := true; another; {
+			another, w.err = g.run(ctx, c, w, sentinel)
 		}
 
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.waiting = slices.DeleteFunc(c.waiting, func(other *attempt) bool { return other == a })
+		c.watch.Store(nil)
+		close(w.done)
 	})
-	return a
+	return w
+}
+
+// run starts a sentinel, and waits until it returns, the gate opens, or another is due.
+func (g *Gate) run(ctx context.Context, c *closure, w *watch, sentinel Sentinel) (another bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, sentinelTTL)
+	c.wg.Go(func() {
+		select {
+		case <-c.opened:
+			time.AfterFunc(drainTimeout, cancel)
+		case <-ctx.Done():
+		}
+	})
+
+	previous := w.sent.Load()
+	result := make(chan error, 1)
+	c.wg.Go(func() {
+		defer cancel()
+		err := sentinel(ctx, time.Since(c.since), func() { w.sent.Store(new(time.Now())) })
+		if err == nil {
+			g.end(c)
+		}
+		result <- err
+	})
+
+	ticks := time.Tick(checkInterval)
+	for {
+		select {
+		case err := <-result:
+			return false, err
+		case <-c.opened:
+			return false, nil
+		case <-ticks:
+			// A login has a timeout of its own.
+			if sent := w.sent.Load(); sent != previous && g.isDue(c.since, *sent) {
+				return true, nil
+			}
+		}
+	}
 }

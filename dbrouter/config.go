@@ -63,6 +63,9 @@ type Config struct {
 	// hides its sessions. A call then fails or is retried about 3 s after its timeout, even if the
 	// server would have completed it after a stall. By default it waits for the server, a failover or
 	// its context.
+	//
+	// The option spares what a working server may take longer for, such as DDL, several statements
+	// in one string, and a transaction that has changed the server's timeout.
 	EndSilentCalls bool
 
 	// MonitorInterval is the time between probes of a data source: 1 s by default, at least 5 ms.
@@ -100,7 +103,8 @@ type Config struct {
 	// MasterWait is how long unsent calls and RunTx wait while the master refuses connections or is
 	// read-only, counted from when the router noticed. The default is 10 s. If it is negative, they
 	// fail at once. Otherwise, a login that gets no response in 10 s is also repeated, until both
-	// MasterWait and QueryTimeout have passed.
+	// MasterWait and QueryTimeout have passed. A shorter connect timeout in the data source counts
+	// as a refusal.
 	MasterWait time.Duration
 
 	// FenceOldMaster is the longest time that calls on a new master wait for calls in flight on the

@@ -36,12 +36,13 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 	}
 	c := sqlconn.Options{
 		DSN: dsn, Dialect: d, Setup: setup, MaxAbandoned: maxAbandoned,
-		Timeout: cfg.QueryTimeout, Pooler: cfg.Pooler,
-		AliveTimeout: func() time.Duration { return cfg.slack.Of(aliveTimeout) },
-		AtMostOnce:   p == forWrites && d == dialect.Postgres,
-		AdmitInTx:    p == forReads && cfg.Pooler,
-		Disconnected: func(err error) bool { return builtinFault(d, err) == FaultConnection },
-		Replica:      p == forReads && d != dialect.SQLite,
+		Timeout: cfg.QueryTimeout, Pooler: cfg.Pooler, EndSilent: cfg.EndSilentCalls,
+		AliveTimeout:   func() time.Duration { return cfg.slack.Of(aliveTimeout) },
+		AtMostOnce:     p == forWrites && d == dialect.Postgres,
+		CloseAbandoned: p == forProbes && cfg.Pooler,
+		AdmitInTx:      p == forReads && cfg.Pooler,
+		Disconnected:   func(err error) bool { return builtinFault(d, err) == FaultConnection },
+		Replica:        p == forReads && d != dialect.SQLite,
 	}
 	if p == forWrites {
 		c.UnknownOutcome = unknownOutcome

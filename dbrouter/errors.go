@@ -76,6 +76,9 @@ func builtinFault(d dialect.Dialect, err error) Fault {
 	if d.Responded(err) {
 		return responseFault(d, err)
 	}
+	if dial, ok := errors.AsType[*sqlconn.DialError](err); ok && dial.DriverTimedOut {
+		return FaultConnection
+	}
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return FaultNone
 	}

@@ -11,9 +11,13 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 )
 
+// minUpload is the allowance for a request up to which the time between two inquiries covers it.
+const minUpload = responseMargin / 3
+
 // Overdue returns the inquiry about a call on the guard's connection.
-func (g *connGuard) Overdue(query string) sqlconn.Inquiry {
-	call := probe.Call{Session: g.session, Connected: g.connected, Pooler: g.s.pooler, Query: query}
+func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
+	call := probe.Call{Session: g.session, Connected: g.connected, Pooler: g.s.pooler, Query: overdue.Query}
+	uploaded := time.Now().Add(overdue.Upload)
 
 	// A stalled server may start the statement late, but has done so once it responds to others.
 	var responsiveSince time.Time
@@ -32,12 +36,16 @@ func (g *connGuard) Overdue(query string) sqlconn.Inquiry {
 		activity := g.s.activityOf(connbudget.Housekeeping(r.ctx), g.server, call)
 		if activity == probe.Unknown {
 			responsiveSince = time.Time{}
-			return r.top.Load().cfg.EndSilentCalls
+			return r.top.Load().cfg.EndSilentCalls && !overdue.Untimed
 		}
 		if responsiveSince.IsZero() {
 			responsiveSince = time.Now()
 		}
-		return activity == probe.Idle
+		if activity == probe.Idle && overdue.Upload > minUpload && time.Now().Before(uploaded) {
+			responsiveSince = time.Time{} // The statement may be yet to start.
+			return false
+		}
+		return activity != probe.Running
 	}
 }
 
@@ -69,7 +77,7 @@ func (s *source) activityOf(ctx context.Context, server string, call probe.Call)
 		case server == "", responder == server:
 			activity = reported
 		case s.strands(responder):
-			activity = probe.Idle // The call's server has fallen silent, and has been replaced.
+			activity = probe.Ended // The call's server has fallen silent, and has been replaced.
 		default:
 			return driver.ErrBadConn // Another connection may reach the call's server.
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/queries"
+	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -19,7 +20,8 @@ type Activity int
 const (
 	Unknown Activity = iota // the server does not respond, or does not show its sessions
 	Running                 // it runs a statement that may be the call's
-	Idle                    // the call's session runs nothing, or has ended
+	Idle                    // the call's session runs nothing, but its request may be on the way
+	Ended                   // the call's session no longer exists
 )
 
 const (
@@ -61,15 +63,25 @@ func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Du
 		sessions = slices.DeleteFunc(sessions, call.isSession)
 	}
 
+	// Waiting for the client is a part of COPY. Any other statement has not arrived in full.
+	copies := statement.Scan(p.Dialect, call.Query).Has(statement.Copy)
+	runs := func(s row) bool {
+		incomplete := s.flag("receiving") && !copies
+		return s.flag("running") && !incomplete
+	}
+	candidates := call.candidates(p.Dialect, sessions)
+
 	hides := func(s row) bool { return call.isSession(s) && s.flag("hidden") }
 	unlisted := call.Session != 0 && !slices.ContainsFunc(sessions, call.isSession)
 	switch {
 	case slices.ContainsFunc(sessions, hides), call.Session == 0 && own.flag("hidden"):
 		a = Unknown
-	case slices.ContainsFunc(sessions, call.mayRunIn):
+	case slices.ContainsFunc(candidates, runs):
 		a = Running
 	case unlisted && !restarted && p.Dialect == dialect.MySQL && r.mayExist(ctx, call.Session):
 		a = Running
+	case unlisted && len(candidates) == 0:
+		a = Ended
 	default:
 		a = Idle
 	}
@@ -110,15 +122,28 @@ func (r *run) restartedSince(ctx context.Context, t time.Time) bool {
 
 func (c Call) isSession(s row) bool { return s.number("id") == c.Session }
 
-// mayRunIn reports whether a session runs what may be the call's statement. Other sessions than
-// the call's own count too, because a proxy may share them without the router's knowledge.
-func (c Call) mayRunIn(s row) bool {
-	switch {
-	case s.flag("own"), !s.flag("running"):
-		return false
-	case c.isSession(s):
-		return true
-	case s.seconds("seconds")+ageTolerance < c.MinAge:
+// candidates returns the sessions that may have the call's statement. Other sessions than the
+// call's own count too, because a proxy may share them without the router's knowledge.
+func (c Call) candidates(d dialect.Dialect, sessions []row) (found []row) {
+	// MySQL lists the text and the age of the statement that a script or a routine has reached.
+	unrecognizable := d == dialect.MySQL && c.Session == 0 && c.Query != "" && !c.endsTx() &&
+		statement.TimingOf(d, c.Query) != statement.Timed
+
+	for _, s := range sessions {
+		matches := unrecognizable || c.isSession(s) || c.resembles(s)
+		if matches && !s.flag("own") {
+			found = append(found, s)
+		}
+	}
+	return found
+}
+
+func (c Call) endsTx() bool { return c.Query == "COMMIT" || c.Query == "ROLLBACK" }
+
+// resembles reports whether the text and the age of a session's statement fit the call. A call
+// without a text takes no time on the server, so nothing resembles it.
+func (c Call) resembles(s row) bool {
+	if c.Query == "" || s.seconds("seconds")+ageTolerance < c.MinAge {
 		return false
 	}
 
@@ -126,7 +151,7 @@ func (c Call) mayRunIn(s row) bool {
 	sameText := strings.Contains(strings.ToLower(s["query"]), start)
 	switch {
 	case c.Pooler:
-		return sameText // A call without a text may be queued behind any statement.
+		return sameText
 	case c.Session == 0:
 		return true
 	}

@@ -50,8 +50,9 @@ type Conn struct {
 
 	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
 	timeout      serverTimeout
-	session      string    // the result of describeSession, or ""
-	waitingSince time.Time // see startWait
+	timing       statement.Timing // see noteTiming
+	session      string           // the result of describeSession, or ""
+	waitingSince time.Time        // see startWait
 
 	// firstRows saves an allocation for the first query after the connection has left the pool.
 	firstRows guardedRows
@@ -66,7 +67,11 @@ func (c *Conn) admit(ctx context.Context) error {
 	if c.guard == nil || c.tx != nil {
 		return nil
 	}
-	return c.guard.Admit(untracked(ctx))
+
+	timing := c.timing // The guard's own statements do not count.
+	err := c.guard.Admit(untracked(ctx))
+	c.timing = timing
+	return err
 }
 
 // run calls fn and abandons it if it outlasts ctx by more than grace. After an error, the caller
@@ -128,12 +133,34 @@ func (c *Conn) await(ctx context.Context, finished <-chan struct{}) error {
 func (c *Conn) abandon(finished <-chan struct{}) {
 	if !c.abandoned.Swap(true) {
 		count := c.stuck
-		if c.dead() {
+		if c.dead() || c.pool.CloseAbandoned {
 			count = new(atomic.Int64) // It must not keep the pool from dialing.
 		}
 		count.Add(1)
-		c.pool.blocked.Go(func() { <-finished; c.base.Close(); count.Add(-1) })
+		c.pool.blocked.Go(func() {
+			c.closeAbandoned(finished)
+			count.Add(-1)
+		})
 	}
+}
+
+// cancelTimeout is the time that lib/pq gets to deliver its cancel request. A pooler drops the
+// request of a client that has gone.
+const cancelTimeout = 500 * time.Millisecond
+
+// closeAbandoned returns when the driver's connection is closed and its call has finished.
+func (c *Conn) closeAbandoned(finished <-chan struct{}) {
+	var early <-chan time.Time
+	if c.pool.CloseAbandoned {
+		early = time.After(cancelTimeout)
+	}
+
+	select {
+	case <-finished:
+	case <-early:
+	}
+	_ = c.base.Close()
+	<-finished
 }
 
 func (c *Conn) Close() error {
@@ -170,6 +197,7 @@ func (c *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 	}
 	defer tracked.End()
 	w := c.waitFor(ctx, query)
+	w.Untimed = c.isUntimed(c.timingOf(query))
 	defer c.unwatch(c.watch(w))
 	var st driver.Stmt
 	if e := c.run(ctx, func() { st, err = prepare(ctx, c.base, query) }); e != nil {
@@ -386,6 +414,7 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 }
 
 func (c *Conn) IsValid() bool {
+	c.timing = statement.Timed
 	if c.exposed {
 		c.exposed = false
 		c.wrote(context.Background())

@@ -26,6 +26,8 @@ type Options struct {
 	Timeout time.Duration
 	// Margin returns the time between two inquiries about an overdue call.
 	Margin func() time.Duration
+	// EndSilent says that the Guard ends calls on silence alone, and so needs OverdueCall.Untimed.
+	EndSilent bool
 	// Silent is called when a connection has not responded in time. InFlight requires it and Margin.
 	Silent func()
 	// AliveTimeout returns the timeout of the queries that look for the cause of a failure.
@@ -41,6 +43,9 @@ type Options struct {
 	Blocks bool
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
 	MaxAbandoned int
+	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows. A pooler
+	// would otherwise keep a dead server connection for it, in place of a working one.
+	CloseAbandoned bool
 	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
 	AtMostOnce bool
 	// Replica refuses statements that take locks, which would not exclude the master's sessions.
@@ -73,9 +78,9 @@ type Guard interface {
 	// Admit is called for BEGIN and before each statement outside a transaction, including its own.
 	// An error is returned to the caller unchanged, and the statement is not sent.
 	Admit(ctx context.Context) error
-	// Overdue returns the Inquiry about a call, whose query may be empty. It must not block, and is
-	// called on another goroutine.
-	Overdue(query string) Inquiry
+	// Overdue returns the Inquiry about a call. It must not block, and is called on another
+	// goroutine.
+	Overdue(call OverdueCall) Inquiry
 	// Close is called once, when the connection is closed.
 	Close()
 }
@@ -126,13 +131,22 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	if err != nil {
 		timedOut := ctx.Err() == nil && time.Since(began) >= DialTimeout
-		err = &DialError{TimedOut: timedOut, text: datasource.Explain(c.Dialect, c.DSN, err), err: err}
+		gaveUp := !timedOut && hasTimeLeft(ctx) && errors.Is(err, context.DeadlineExceeded)
+		err = &DialError{TimedOut: timedOut, DriverTimedOut: gaveUp, text: datasource.Explain(c.Dialect, c.DSN, err), err: err}
 		if c.Refused != nil && ctx.Err() == nil {
 			c.Refused(err)
 		}
 		return nil, err
 	}
 	return conn, nil
+}
+
+// hasTimeLeft also reads the deadline, because a socket can notice that before the context does.
+func hasTimeLeft(ctx context.Context) bool {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= 0 {
+		return false
+	}
+	return ctx.Err() == nil
 }
 
 func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {

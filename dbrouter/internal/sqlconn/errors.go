@@ -45,6 +45,9 @@ func (unconfirmedError) Is(target error) bool { return target == ErrUnknownOutco
 type DialError struct {
 	// TimedOut says that DialTimeout has passed, and not a timeout that the program has set.
 	TimedOut bool
+	// DriverTimedOut says that the error matches context.DeadlineExceeded only because the data
+	// source's connect timeout has passed.
+	DriverTimedOut bool
 
 	text string
 	err  error

@@ -15,22 +15,31 @@ const byteTime = time.Second / (16 << 10)
 type wait struct {
 	call    *Call         // or nil, in which case no response is ever overdue
 	timeout time.Duration // for each response
-	query   string        // or ""
+	OverdueCall
 }
+
+// An OverdueCall is what a Guard is told about a call whose timeout has passed.
+type OverdueCall struct {
+	Query   string        // empty for a call such as a ping or BEGIN
+	Upload  time.Duration // how much longer its request may take to arrive
+	Untimed bool          // a working server may take longer than the timeout; see Options.EndSilent
+}
+
+func neverOverdue(query string) wait { return wait{OverdueCall: OverdueCall{Query: query}} }
 
 // waitFor returns the wait of a call. Its timeout is Options.Timeout, unless WithTimeout has raised
 // that. A lower value already is the deadline of each statement, and not of BEGIN or COMMIT.
 func (c *Conn) waitFor(ctx context.Context, query string) wait {
 	call, _ := ctx.(*Call)
 	if call == nil || !c.limited || c.pool.Timeout <= 0 || c.endsInTime(call) {
-		return wait{query: query}
+		return neverOverdue(query)
 	}
 
 	timeout := c.callTimeout(ctx)
 	if timeout < 0 {
-		return wait{query: query}
+		return neverOverdue(query)
 	}
-	return wait{call: call, timeout: max(timeout, c.pool.Timeout), query: query}
+	return wait{call: call, timeout: max(timeout, c.pool.Timeout), OverdueCall: OverdueCall{Query: query}}
 }
 
 // endsInTime reports whether a call's deadline comes before any response can be overdue, as it does
@@ -42,9 +51,10 @@ func (c *Conn) endsInTime(call *Call) bool {
 
 // statementWait is like waitFor for a call that runs a statement.
 func (c *Conn) statementWait(ctx context.Context, query string, args []driver.NamedValue) wait {
+	untimed := c.noteTiming(query)
 	if c.pool.Pooler && c.tx == nil {
 		// The server cannot see the pooler's queue. The statement has a deadline, unless it is DDL.
-		return wait{query: query}
+		return neverOverdue(query)
 	}
 
 	w := c.waitFor(ctx, query)
@@ -56,7 +66,17 @@ func (c *Conn) statementWait(ctx context.Context, query string, args []driver.Na
 	for i := range args {
 		size += sizeOf(reflect.ValueOf(args[i].Value))
 	}
-	w.timeout = max(w.timeout, w.timeout+time.Duration(size)*byteTime) // The sum may overflow.
+	w.Upload = time.Duration(size) * byteTime
+	w.Untimed = untimed
+	return w
+}
+
+// endWait is like waitFor for COMMIT or ROLLBACK. These may do work that statements have deferred.
+// The server need not time them, so the program's deadline applies, even if it is later.
+func (t *guardedTx) endWait(verb string) wait {
+	_, hasDeadline := t.ctx.Deadline()
+	w := t.conn.waitFor(t.ctx, verb)
+	w.Untimed = hasDeadline || t.conn.isUntimed(t.conn.timing)
 	return w
 }
 

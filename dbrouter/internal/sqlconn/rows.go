@@ -128,7 +128,7 @@ func (r *guardedRows) failed(err error) error {
 		if _, coded := dialect.MySQL.Code(err); coded && c.pool.Disconnected(err) {
 			_ = r.drain() // attribute needs the connection
 		}
-		err = c.mysqlFailure(r.ctx, r.wait.query, err)
+		err = c.mysqlFailure(r.ctx, r.wait.Query, err)
 	}
 	return c.auditRowsResult(r.ctx, err)
 }
@@ -167,7 +167,7 @@ func (r *guardedRows) Close() error {
 	if err := r.drain(); err != nil {
 		return r.failed(err)
 	}
-	return r.conn.auditResult(r.ctx, r.conn.silentTimeout(r.ctx, r.wait.query))
+	return r.conn.auditResult(r.ctx, r.conn.silentTimeout(r.ctx, r.wait.Query))
 }
 
 // drain closes the MySQL driver's rows once. After a failed Close, a second one would wait forever.

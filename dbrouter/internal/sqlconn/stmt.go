@@ -37,6 +37,7 @@ func (s *guardedStmt) Close() error {
 
 		ctx = closing
 		w := s.conn.waitFor(ctx, s.query)
+		w.Untimed = s.conn.isUntimed(s.conn.timingOf(s.query))
 		defer s.conn.unwatch(s.conn.watch(w))
 	}
 	var err error

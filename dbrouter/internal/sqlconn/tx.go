@@ -164,7 +164,7 @@ func (t *guardedTx) end(verb string, fn func() error) error {
 	}
 	_ = t.resume(t.call) // A failure cancels t.ctx, and the driver must still end its transaction.
 
-	watching := t.conn.watch(t.conn.waitFor(t.ctx, verb))
+	watching := t.conn.watch(t.endWait(verb))
 	defer t.conn.unwatch(watching)
 
 	var err, unrestored error

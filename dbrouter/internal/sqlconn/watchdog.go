@@ -136,8 +136,9 @@ func (d *watchdog) observe() (due bool) {
 	}
 
 	if d.seen.inquiry == nil {
-		// Some ORMs reuse the string's memory when the call has returned.
-		d.seen.inquiry = d.guard.Overdue(strings.Clone(d.wait.query))
+		call := d.wait.OverdueCall
+		call.Query = strings.Clone(call.Query) // Some ORMs reuse its memory when the call has returned.
+		d.seen.inquiry = d.guard.Overdue(call)
 	}
 	return true
 }

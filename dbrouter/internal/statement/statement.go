@@ -1,5 +1,5 @@
-// Package statement decides from the text of SQL whether it can commit work before it fails.
-// Text that it cannot read is assumed to commit.
+// Package statement decides from the text of SQL whether it can commit work before it fails, and
+// whether the server times it. Text that it cannot read is assumed to commit.
 package statement
 
 import (

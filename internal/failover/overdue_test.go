@@ -44,11 +44,12 @@ type situation struct {
 
 // A scene is a database on which an event can happen. It has a table t (id, v).
 type scene struct {
-	dsn    string
-	mysql  bool
-	pooler bool
-	begin  func() // or nil
-	end    func() // or nil
+	dsn       string
+	mysql     bool
+	pooler    bool
+	endSilent bool   // the routers have EndSilentCalls
+	begin     func() // or nil
+	end       func() // or nil
 }
 
 // A preparation runs before the event, and returns the call to make during it.
@@ -58,6 +59,9 @@ const (
 	insertRow = "INSERT INTO t VALUES (1, '')"
 	noTimeout = "SET LOCAL statement_timeout = 0"
 	longSleep = "SELECT pg_sleep(14)"
+	slowDDL   = "CREATE TEMPORARY TABLE b AS SELECT 1 AS id FROM pg_sleep(14)"
+	// MySQL lists only the statement that it has reached.
+	scriptStart = "DROP TABLE IF EXISTS absent;"
 )
 
 var situations = []situation{
@@ -70,6 +74,11 @@ var situations = []situation{
 	{"dead connection, pooler", fails, deadConnection(onPooler), commitOf(insertRow)},
 	{"dead connection, untracked activity", fails, deadConnection(untracked), inTx(insertRow)},
 	{"dead connection, hidden activity", waits, deadConnection(hidden), inTx(insertRow)},
+	{"dead connection, large value", fails, deadConnection(onPostgres), uploadOf(textOf(3 << 20))},
+	{"dead connection, large text, MySQL", fails, deadConnection(onMySQL), inTx("SELECT '" + textOf(3<<20) + "'")},
+	{"dead connection, script with Pooler", fails, deadConnection(asPooled(ownMariaDB)), inTx(scriptStart + "DO 1")},
+	{"half a request", fails, cutRequests(onPostgres), insertOf(textOf(4000) + cutMark + textOf(4000))},
+	{"half a request, MySQL", fails, cutRequests(onMySQL), inTx("SELECT '" + textOf(4000) + cutMark + "'")},
 
 	{"replaced proxy, statement", fails, replacedProxy(onPostgres), inTx(insertRow)},
 	{"replaced proxy, commit", fails, replacedProxy(onPostgres), commitOf(insertRow)},
@@ -80,7 +89,9 @@ var situations = []situation{
 	{"replaced proxy, assumed role", fails, replacedProxy(assumedRole), inTx(insertRow)},
 	{"replaced proxy, beside a report", fails, replacedProxy(withReport(onPostgres)), inTx(insertRow)},
 	{"replaced proxy, pooler beside a report", fails, replacedProxy(withReport(onPooler)), commitOf(insertRow)},
+	{"replaced proxy, begin beside a report", finishes, replacedProxy(withReport(onPooler)), wholeTx},
 
+	{"busy pooler of two, begin", finishes, busyPoolerOfTwo, wholeTx},
 	{"busy pooler of two, commit", finishes, busyPoolerOfTwo, commitOf("INSERT INTO slow VALUES (1)")},
 	{"busy pooler of two, queued DDL", finishes, busyPoolerOfTwo, onConn("DROP TABLE IF EXISTS absent")},
 	{"paused pooler", finishes, pausedPooler, wholeTx},
@@ -88,6 +99,7 @@ var situations = []situation{
 	{"stall, statement", finishes, stalled, inTx(insertRow)},
 	{"stall, commit", finishes, stalled, commitOf(insertRow)},
 	{"stall, login", finishes, stalled, onNewConn},
+	{"stall, login without a connect timeout", finishes, noConnectTimeout(stalled), onNewConn},
 	{"missing standby, commit", finishes, missingStandby, commitOf(insertRow)},
 	{"missing standby, insert", finishes, missingStandby, queryOf(insertRow + " RETURNING id")},
 	{"deferred constraint", finishes, onPostgres, commitOf("INSERT INTO slow VALUES (1)")},
@@ -100,13 +112,28 @@ var situations = []situation{
 		inTx("SET max_execution_time = 0", "SELECT * FROM napping")},
 	{"another user's function, MariaDB", finishes, foreignCode(lab.MariaDB),
 		inTx("SET max_statement_time = 0", "SELECT nap()")},
-	{"slow upload", finishes, slowLink, uploadOf(textOf(2 << 20))},
-	{"slow upload, nullable", finishes, slowLink, uploadOf(sql.NullString{String: textOf(2 << 20), Valid: true})},
+	{"slow upload", finishes, slowLink(onPostgres), uploadOf(textOf(2 << 20))},
+	{"slow upload, nullable", finishes, slowLink(onPostgres), uploadOf(sql.NullString{String: textOf(2 << 20), Valid: true})},
 	{"shared sessions without Pooler", finishes, undeclaredPooler, inTx(noTimeout, longSleep)},
+	{"slow upload, unprepared", finishes, slowLink(onPostgres), insertOf(textOf(2 << 20))},
+	{"slow upload, shared sessions", finishes, slowLink(undeclaredPooler), insertOf(textOf(2 << 20))},
+	{"script with Pooler, MySQL", finishes, asPooled(onMySQL), inTx(scriptStart + "DO SLEEP(14)")},
+	{"script with Pooler, short statements", finishes, asPooled(ownMariaDB),
+		inTx(scriptStart + strings.Repeat("DO SLEEP(0.5);", 28))},
+
+	{"EndSilentCalls, full pooler, DDL", finishes, endingSilent(fullPooler), inTx(slowDDL)},
+	{"EndSilentCalls, hidden activity, migration", finishes, endingSilent(hidden), inTx(noTimeout, longSleep)},
+	{"EndSilentCalls, hidden activity, commit", finishes, endingSilent(hidden),
+		commitOf(scriptStart + "INSERT INTO slow VALUES (1)")},
+	{"EndSilentCalls, dead connection, DDL", fails, endingSilent(deadConnection(onPostgres)), inTx(slowDDL)},
+	{"EndSilentCalls, dead connection, after DDL", fails, endingSilent(deadConnection(hidden)), inTx(scriptStart, insertRow)},
+	{"EndSilentCalls, dead connection, next user", fails, endingSilent(deadConnection(hidden)), afterScript(inTx(insertRow))},
+	{"EndSilentCalls, dead connection, large value", fails, endingSilent(deadConnection(hidden)), uploadOf(textOf(3 << 20))},
 }
 
 // The router ends a call on a dead connection, and none that the server will complete. Each
-// situation is tried with each driver, without a deadline and with a distant one.
+// situation is tried with each driver, without a deadline and with a distant one. The data sources
+// have the connect timeout that the manual asks for, unless the scene turns it off.
 func TestOverdueCalls(t *testing.T) {
 	// The situations mostly wait, so they overlap whatever -parallel says. Their setups take turns.
 	var setup sync.Mutex
@@ -115,6 +142,41 @@ func TestOverdueCalls(t *testing.T) {
 		wg.Go(func() { t.Run(s.name, func(t *testing.T) { s.run(t, &setup) }) })
 	}
 	wg.Wait()
+}
+
+// A call whose connect timeout has passed waits only for MasterWait, and not for QueryTimeout.
+func TestConnectTimeoutStillEndsACall(t *testing.T) {
+	eachPostgresDriver(t, func(t *testing.T, driver, settings string) {
+		s := stalled(t)
+		r := openUnstretched(t, dbrouter.Config{DriverName: driver, DataSource: s.dsn + settings,
+			MasterWait: time.Second, QueryTimeout: time.Hour})
+		ctx := timing.Context(t)
+		call := onNewConn(ctx, t, r.DB())
+
+		s.begin()
+		defer s.end()
+		require.Equal(t, fails, fateOf(ctx, call()))
+	})
+}
+
+// The server waits for its client for most of a COPY, which is no sign of a dead connection.
+func TestSlowCopyFinishes(t *testing.T) {
+	t.Parallel()
+	s := onPostgres(t)
+	link := s.addProxy(t)
+	ctx := timing.Context(t)
+	tx := beginWith(ctx, t, s.open(t, "postgres", s.dsn), noTimeout)
+	st, err := tx.PrepareContext(ctx, "COPY t (v) FROM STDIN")
+	require.NoError(t, err)
+
+	link.SetDelay(200 * time.Millisecond)
+	for range 2 << 10 {
+		_, err := st.ExecContext(ctx, textOf(1<<10))
+		require.NoError(t, err)
+	}
+	_, err = st.ExecContext(ctx)
+	require.NoError(t, err)
+	require.NoError(t, tx.Commit())
 }
 
 // A call can outlast its pool, and the name may lead to another server by then.
@@ -155,8 +217,8 @@ func (s situation) run(t *testing.T, setup *sync.Mutex) {
 	scene := s.stage(t)
 	calls := map[string]func() error{}
 	for driver, dsn := range scene.dataSources() {
-		calls[driver+" without a deadline"] = s.call(unbounded, t, openRouted(t, driver, dsn, scene.pooler))
-		calls[driver+" with a deadline"] = s.call(bounded, t, openRouted(t, driver, dsn, scene.pooler))
+		calls[driver+" without a deadline"] = s.call(unbounded, t, scene.open(t, driver, dsn))
+		calls[driver+" with a deadline"] = s.call(bounded, t, scene.open(t, driver, dsn))
 	}
 	if scene.begin != nil {
 		scene.begin()
@@ -193,20 +255,30 @@ func fateOf(ctx context.Context, err error) fate {
 	return fails
 }
 
-// dataSources returns the data source for each driver, with the settings that a pooler needs.
+// dataSources returns the data source for each driver, with a connect timeout and the settings that
+// a pooler needs.
 func (s scene) dataSources() map[string]string {
 	if s.mysql {
-		return map[string]string{"mysql": s.dsn}
+		return map[string]string{"mysql": withParameters(s.dsn, "timeout=5s")}
 	}
+
+	dsn := " connect_timeout=5 " + s.dsn // A later value overrides this one.
 	return map[string]string{
-		"pgx":      s.dsn + " default_query_exec_mode=exec",
-		"postgres": s.dsn + " binary_parameters=yes",
+		"pgx":      dsn + " default_query_exec_mode=exec",
+		"postgres": dsn + " binary_parameters=yes",
 	}
 }
 
-func openRouted(t *testing.T, driver, dsn string, pooler bool) *sql.DB {
-	return openUnstretched(t, dbrouter.Config{DriverName: driver, DataSource: dsn, Pooler: pooler,
-		QueryTimeout: overdueAfter, MasterWait: time.Minute}).DB()
+func withParameters(dsn, parameters string) string {
+	if strings.Contains(dsn, "?") {
+		return dsn + "&" + parameters
+	}
+	return dsn + "?" + parameters
+}
+
+func (s scene) open(t *testing.T, driver, dsn string) *sql.DB {
+	return openUnstretched(t, dbrouter.Config{DriverName: driver, DataSource: dsn, Pooler: s.pooler,
+		EndSilentCalls: s.endSilent, QueryTimeout: overdueAfter, MasterWait: time.Minute}).DB()
 }
 
 func beginWith(ctx context.Context, t *testing.T, db *sql.DB, statements ...string) *sql.Tx {
@@ -255,6 +327,25 @@ func uploadOf(value any) preparation {
 			_, err := st.ExecContext(ctx, value)
 			return err
 		}
+	}
+}
+
+// insertOf sends its statement with the value, so that the session looks active meanwhile.
+func insertOf(value string) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		tx := beginWith(ctx, t, db, noTimeout)
+		return func() error {
+			_, err := tx.ExecContext(ctx, "INSERT INTO t VALUES (1, $1)", value)
+			return err
+		}
+	}
+}
+
+// afterScript first runs several statements on the pool's only connection.
+func afterScript(next preparation) preparation {
+	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
+		require.NoError(t, beginWith(ctx, t, db, scriptStart+insertRow).Commit())
+		return next(ctx, t, db)
 	}
 }
 

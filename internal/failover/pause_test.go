@@ -3,7 +3,9 @@ package failover
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"log/slog"
+	"sync"
 	"testing"
 	"time"
 
@@ -49,41 +51,81 @@ func countClients(t *testing.T, console *sql.DB) (n int) {
 	return n
 }
 
+// warmPooler leaves a pooler with n idle connections to a server.
+func warmPooler(t *testing.T, dsn string, n int) {
+	db := plainPool(t, "postgres", dsn)
+	defer db.Close()
+	for range n {
+		tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+		require.NoError(t, err)
+		defer tx.Rollback()
+	}
+}
+
+// Three routers stay below PgBouncer's default limit of clients.
 func TestProbesDoNotFillAPausedPooler(t *testing.T) {
 	pause := 10 * time.Second
+	layouts := []int{1}
 	if timing.Long() {
 		pause = 2 * time.Minute
+		layouts = []int{0, 1, 2}
 	}
+
 	eachPostgresDriver(t, func(t *testing.T, driver, settings string) {
-		const sources = 2
-		c := lab.Postgres(t, 1)
-		c.Exec(0, sceneTable)
-		b, console := poolerWithConsole(t, c)
-		r := openUnstretched(t, dbrouter.Config{DriverName: driver, Pooler: true, FollowMaster: true,
-			DataSource: b.DSN(0) + settings, DataSourceReplicas: []string{b.DSN(1) + settings}})
-		awaitHealth(t, r, 1, true)
-
-		before := countClients(t, console)
-		execAll(t, console, "PAUSE")
-		added := 0
-		for range pause / time.Second {
-			<-time.After(time.Second)
-			added = max(added, countClients(t, console)-before)
+		var wg sync.WaitGroup
+		for _, replicas := range layouts {
+			wg.Go(func() {
+				t.Run(fmt.Sprint(replicas, " replicas"), func(t *testing.T) { testPause(t, driver, settings, replicas, pause) })
+			})
 		}
-		require.LessOrEqual(t, added, 3*sources)
-		awaitHealth(t, r, 0, false)
-
-		execAll(t, console, "RESUME")
-		resumed := time.Now()
-		execAll(t, r.DB(), insertRow)
-		delay := time.Since(resumed)
-		if timing.Long() {
-			require.Less(t, delay, 2*time.Second)
-		}
-		awaitHealth(t, r, 0, true)
-		awaitHealth(t, r, 1, true)
-		t.Logf("%d clients more; a write after %v, and healthy after %v", added, delay, time.Since(resumed))
+		wg.Wait()
 	})
+}
+
+func testPause(t *testing.T, driver, settings string, replicas int, pause time.Duration) {
+	c := lab.Postgres(t, replicas)
+	c.Exec(0, sceneTable)
+	b, console := poolerWithConsole(t, c)
+	cfg := dbrouter.Config{DriverName: driver, Pooler: true, FollowMaster: replicas > 0, DataSource: b.DSN(0) + settings}
+	for i := range replicas {
+		cfg.DataSourceReplicas = append(cfg.DataSourceReplicas, b.DSN(i+1)+settings)
+	}
+
+	// PAUSE ends a server login that is in flight. PgBouncer counts that as a failure, and refuses
+	// the first queries after RESUME. With a full pool it starts no login.
+	warmPooler(t, b.DSN(0), 20)
+
+	var routers []*dbrouter.Router
+	for range 3 {
+		r := openUnstretched(t, cfg)
+		awaitHealth(t, r, replicas, true)
+		routers = append(routers, r)
+	}
+
+	execAll(t, console, "PAUSE")
+	clients := 0
+	for range pause / time.Second {
+		<-time.After(time.Second)
+		clients = max(clients, countClients(t, console))
+		require.Less(t, clients, 100)
+	}
+	awaitHealth(t, routers[0], 0, false)
+
+	execAll(t, console, "RESUME")
+	resumed := time.Now()
+	for _, r := range routers {
+		execAll(t, r.DB(), insertRow)
+	}
+	delay := time.Since(resumed)
+	if timing.Long() {
+		require.Less(t, delay, 2*time.Second)
+	}
+
+	for _, r := range routers {
+		awaitHealth(t, r, 0, true)
+		awaitHealth(t, r, replicas, true)
+	}
+	t.Logf("%d clients; writes after %v, and healthy after %v", clients, delay, time.Since(resumed))
 }
 
 // The pooler is lost while a probe waits in its queue, and the name moves to another.

@@ -1,8 +1,10 @@
 package failover
 
 import (
+	"bytes"
 	"database/sql"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -134,10 +136,17 @@ func withReport(stage func(*testing.T) scene) func(*testing.T) scene {
 }
 
 // addProxy puts a proxy in front of the scene's data source.
-func (s *scene) addProxy(t *testing.T) *faultnet.Proxy {
-	target := datasource.Hosts(s.dsn)[0]
-	p, err := faultnet.ListenProxy(target)
+func (s *scene) addProxy(t *testing.T) *faultnet.Proxy { return s.addProxyOn(t, listen(t)) }
+
+func listen(t *testing.T) net.Listener {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	return l
+}
+
+func (s *scene) addProxyOn(t *testing.T, l net.Listener) *faultnet.Proxy {
+	target := datasource.Hosts(s.dsn)[0]
+	p := faultnet.NewProxy(l, target)
 	t.Cleanup(p.Close)
 
 	_, oldPort, _ := net.SplitHostPort(target)
@@ -198,11 +207,84 @@ func replacedProxy(stage func(*testing.T) scene) func(*testing.T) scene {
 }
 
 // slowLink carries 160 KiB a second.
-func slowLink(t *testing.T) scene {
-	s := onPostgres(t)
-	link := s.addProxy(t)
-	s.begin = func() { link.SetDelay(200 * time.Millisecond) }
-	return s
+func slowLink(stage func(*testing.T) scene) func(*testing.T) scene {
+	return func(t *testing.T) scene {
+		s := stage(t)
+		link := s.addProxy(t)
+		s.begin = func() { link.SetDelay(200 * time.Millisecond) }
+		return s
+	}
+}
+
+const cutMark = "the lost half"
+
+// cutRequests loses all that a connection sends from cutMark on.
+func cutRequests(stage func(*testing.T) scene) func(*testing.T) scene {
+	return func(t *testing.T) scene {
+		s := stage(t)
+		s.addProxyOn(t, cuttingListener{listen(t)})
+		return s
+	}
+}
+
+type cuttingListener struct{ net.Listener }
+
+func (l cuttingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return &cuttingConn{Conn: conn}, err
+}
+
+type cuttingConn struct {
+	net.Conn
+	cut bool
+}
+
+func (c *cuttingConn) Read(b []byte) (int, error) {
+	if c.cut {
+		_, _ = io.Copy(io.Discard, c.Conn)
+		return 0, io.EOF
+	}
+
+	n, err := c.Conn.Read(b)
+	before, _, found := bytes.Cut(b[:n], []byte(cutMark))
+	c.cut = found
+	return len(before), err
+}
+
+// ownMariaDB runs no other test's statements.
+func ownMariaDB(t *testing.T) scene { return mysqlScene(t, lab.MariaDB(t, 0).DSN(0)) }
+
+// asPooled has the settings for migrations behind a MySQL proxy, although there is none.
+func asPooled(stage func(*testing.T) scene) func(*testing.T) scene {
+	return func(t *testing.T) scene {
+		s := stage(t)
+		s.dsn = withParameters(s.dsn, "multiStatements=true")
+		s.pooler = true
+		return s
+	}
+}
+
+func endingSilent(stage func(*testing.T) scene) func(*testing.T) scene {
+	return func(t *testing.T) scene {
+		s := stage(t)
+		s.endSilent = true
+		return s
+	}
+}
+
+func noConnectTimeout(stage func(*testing.T) scene) func(*testing.T) scene {
+	return func(t *testing.T) scene {
+		s := stage(t)
+		s.dsn += " connect_timeout=0"
+		return s
+	}
+}
+
+// fullPooler has no connection left for an inquiry.
+func fullPooler(t *testing.T) scene {
+	const size = 6
+	dsn := lab.PgBouncerWith(t, ownPostgres(t), fmt.Sprint("default_pool_size = ", size)).DSN(0)
+	return scene{dsn: dsn, pooler: true, begin: func() { occupy(t, dsn, size, eventLength) }}
 }
 
 // busyPoolerOfTwo fills the pooler of the open connections, and sends new ones to another.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
@@ -104,4 +105,23 @@ func TestSlowPruningDelaysNeitherStatsNorJobs(t *testing.T) {
 
 	unlock()
 	timing.Eventually(t, func() bool { return b.number(`SELECT count(*) FROM archive`) == 1 }, "the job is deleted")
+}
+
+// A lock like that of CREATE INDEX lets the reads pass that precede a deletion or a promotion.
+func TestLockAgainstWritesOfJobsHasTwoWaiters(t *testing.T) {
+	b := server(t)
+	r := b.runner(func(cfg *jobs.Config) { cfg.Keep = time.Minute })
+	require.NoError(t, r.Cancel(t.Context(), b.put(r, "old", nil)))
+	b.exec(`UPDATE nines_jobs SET done_us=1`)
+	slot := b.put(r, "", &jobs.EnqueueOptions{RunAt: time.Now().Add(time.Hour)})
+	b.exec(r.Expand(`UPDATE nines_jobs SET schedule='other', due_us=1, run_us=1, held={for_slot} WHERE id=?`), slot)
+
+	defer b.lockTable("nines_jobs", true)()
+	b.run(r)
+	b.awaitLockWaiters(2)
+
+	ctx, cancel := context.WithTimeout(connbudget.WithTask(t.Context(), "claim"), time.Second)
+	defer cancel()
+	_, err := r.Store().Now(ctx)
+	require.ErrorIs(t, err, context.DeadlineExceeded, "other work gets no third connection")
 }

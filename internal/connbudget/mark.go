@@ -68,8 +68,8 @@ func scopeOf(ctx context.Context) scope {
 
 // SideWork returns a context for background statements that can be slow or blocked while the main
 // work of their part is not, such as those on the schedules of jobs. The main work may take a third
-// connection beside them. A lock on the main table should not cost that one, so side work uses that
-// table only right after the main work has read it.
+// connection beside them. A lock on the main table should not cost that one, so side work never writes
+// that table, and reads it only right after the main work has.
 func SideWork(ctx context.Context) context.Context {
 	return context.WithValue(ctx, scopeKey{}, sideWork)
 }

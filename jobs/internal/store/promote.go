@@ -127,14 +127,25 @@ func (s Promotions) Promote(ctx context.Context, now int64, nextSearch *time.Tim
 
 // PromoteSlots is Promote for the jobs that are held ForSlot. It waits for locks on their schedules.
 func (s Promotions) PromoteSlots(ctx context.Context, now int64, nextSearch *time.Time) (n int, more bool, err error) {
-	ctx = connbudget.SideWork(ctx)
-	return s.promote(ctx, func(tx Promotions) ([]dueJob, error) {
-		schedules, err := collect(ctx, tx, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
-		if err != nil || len(schedules) == 0 {
-			return nil, err
-		}
+	side := connbudget.SideWork(ctx)
+	schedules, err := collect(side, s, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
+	if err != nil || len(schedules) == 0 {
+		return 0, false, err
+	}
+	schedules = distinct(schedules)
 
-		names, err := tx.lockSchedules(ctx, distinct(schedules))
+	// The transaction takes turns with the scheduler's, so a lock on one schedule is awaited first.
+	err = s.readCommitted(side, func(s *Store) error {
+		_, err := s.Promotions().lockSchedules(side, schedules)
+		return err
+	})
+	if err != nil {
+		return 0, false, err
+	}
+
+	ctx = connbudget.MixedWork(ctx)
+	return s.promote(ctx, func(tx Promotions) ([]dueJob, error) {
+		names, err := tx.lockSchedules(ctx, schedules)
 		if err != nil {
 			return nil, err
 		}

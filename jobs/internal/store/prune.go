@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"time"
-
-	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // One call of Prune deletes up to pruneBatch jobs, and passes over about prunePage others.
@@ -83,9 +81,7 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 			return false, err
 		}
 	}
-
-	// A slow deletion beside a slow count for Stats must leave a connection for the claims.
-	err = s.inTxUntilNoDeadlock(connbudget.SideWork(ctx), func(tx *Store) error {
+	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)
 			AND state+0={done} AND done_us<`+number(cutoff)+r.and+`
 			AND (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1) IS NULL {lock}`)

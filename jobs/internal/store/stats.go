@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // Count is the number of live jobs with one state, outcome, kind and queue.
@@ -34,7 +36,14 @@ func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error)
 		}
 		return n, err
 	}
-	scans := map[string]string{"due": `{waits} ORDER BY {waits_us}`, "owner": `{runs}` + s.ownerOrder()}
+
+	if _, err := count("owner", `{runs}`+s.ownerOrder()); err != nil {
+		return nil, err
+	}
+
+	// The other scans grow with the backlog. Beside a slow deletion, claims still need a connection.
+	ctx = connbudget.SideWork(ctx)
+	scans := map[string]string{"due": `{waits} ORDER BY {waits_us}`}
 	if s.Indexed() {
 		scans["held"] = blockedJobs
 	}

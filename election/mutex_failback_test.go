@@ -19,7 +19,7 @@ import (
 // A call fails on server 1 after a switchover. Server 0 then grants the mutex, and a failback loses
 // all that it has written.
 func TestAFailbackThatLosesEveryWriteLeavesOneHolder(t *testing.T) {
-	const short, long = 2 * time.Second, 4 * time.Second
+	const short, long = 2 * time.Second, 3400 * time.Millisecond
 	failbacks := map[string]struct {
 		statements []string // what server 1 sees of the failback
 		deadline   time.Duration
@@ -115,6 +115,12 @@ func TestOnMySQLOnlyShortCallsContinueAWait(t *testing.T) {
 		return m.TryLock(context.Background())
 	}
 
+	patient := func(m *election.Mutex, _ context.Context) (*election.Lock, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		return m.Lock(ctx)
+	}
+
 	for row, change := range map[string]string{
 		"new server": imitateFailover,
 		"holder with a wrong clock": `UPDATE nines_lease_beats
@@ -127,6 +133,9 @@ func TestOnMySQLOnlyShortCallsContinueAWait(t *testing.T) {
 			"deadline":     {lock, lock, false},
 			"cancellation": {canceled, canceled, false},
 			"no deadline":  {lock, unbounded, true},
+
+			"no end after a cancellation":        {canceled, unbounded, true},
+			"long deadline after a cancellation": {canceled, patient, true},
 		} {
 			t.Run(row+"/"+name, func(t *testing.T) {
 				simulatedOn(t, mariadbOf, func(t *testing.T, open func() *sqlx.DB) {

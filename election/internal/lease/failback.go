@@ -10,8 +10,8 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 )
 
-// pollMargin is how long after the end of a wait a contender may need to notice that.
-const pollMargin = 500 * time.Millisecond
+// ampleMargin is enough for a contender to notice the end of a wait, also over a slow link.
+const ampleMargin = 5 * time.Second
 
 // A tenure is a time in which a MySQL server shows no sign that another one has been the master.
 //
@@ -41,10 +41,8 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 		return false, nil
 	}
 
-	deadline, bounded := ctx.Deadline()
-	hasTime := !bounded || deadline.Sub(c.began) >= wait+pollMargin
 	last, canceled := sightings.tenure(c.pool)
-	c.watching = hasTime && !canceled && !valid
+	c.watching = !valid && lastsUntil(ctx, c.began.Add(wait), canceled)
 
 	known := !last.since.IsZero()
 	mustWait := c.watching || time.Since(last.since) < wait
@@ -65,6 +63,19 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 	return false, nil
 }
 
+// lastsUntil reports whether a call can be expected to outlast a wait that is over at end. canceled
+// says that this expectation has been wrong for an earlier call.
+func lastsUntil(ctx context.Context, end time.Time, canceled bool) bool {
+	deadline, bounded := ctx.Deadline()
+	switch {
+	case !bounded:
+		return !canceled || ctx.Done() == nil
+	case canceled:
+		return deadline.Sub(end) >= ampleMargin
+	}
+	return deadline.After(end)
+}
+
 // GiveUp records that the call's context has ended. A context need not show when it will end, as
 // with a request whose client has a timeout, and such calls must not fail forever.
 func (c *Contender) GiveUp() {
@@ -75,7 +86,8 @@ func (c *Contender) GiveUp() {
 
 // readTenure returns a tenure that begins now, on the server of o.
 func (s *Store) readTenure(ctx context.Context, o observation) (tenure, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout(baseTTL))
+	// Over a slow link, a short call would otherwise always end within these statements.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(baseTTL))
 	defer cancel()
 
 	return withConn(ctx, s.pin, func(c *connbudget.Conn) (tenure, error) {

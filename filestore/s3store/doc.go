@@ -30,9 +30,9 @@
 // Both servers accept the keys "a" and "a/b" together but list only one of them. Open detects this
 // if the credentials may list the bucket. Capabilities.FlatKeys is then false, and creating the
 // second key fails with filestore.ErrInvalidKey. The check costs each write one listing and one
-// HEAD per parent folder, sent in parallel, and on SeaweedFS one more request. It is not atomic
-// with the write, and for a signed upload it runs when the link is made. Config.NoNestingCheck
-// turns it off.
+// HEAD per parent folder, sent in parallel, and one more request on SeaweedFS or with IfAbsent. It
+// is not atomic with the write, and for a signed upload it runs when the link is made.
+// Config.NoNestingCheck turns it off.
 //
 // Pairs that are already in a bucket can still be read:
 //

@@ -54,7 +54,21 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 	if d.server().realFolders && (strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.")) {
 		return fmt.Errorf("%w: this server reads it as the name of a folder", filestore.ErrInvalidKey)
 	}
-	if err := d.checkListable(ctx, name); err != nil {
+
+	// MinIO closes the connection after it has refused a write. A proxy may reuse that connection,
+	// which leaves the outcome of another write unknown. So a plain duplicate is refused here.
+	var duplicate bool
+	var lookup sync.WaitGroup
+	if opts.IfAbsent && d.server().hidesBelow && !d.cfg.NoNestingCheck {
+		lookup.Go(func() { duplicate, _ = d.exists(ctx, name) }) // After an error, the write decides.
+	}
+	err := d.checkListable(ctx, name)
+	lookup.Wait()
+	if duplicate {
+		return fs.ErrExist
+	}
+
+	if err != nil {
 		if errors.Is(err, filestore.ErrInvalidKey) {
 			if exists, err := d.exists(ctx, name); err != nil || exists {
 				return err // Replacing an object hides nothing that was visible.

@@ -57,6 +57,7 @@ func faultyPair(t *testing.T) (other, s *filestore.Store, inject func(...fault),
 	blind = new(atomic.Bool)
 	faults := make(chan fault, 2)
 	cfg.MaxRetries = 2
+	cfg.NoNestingCheck = true // A write then reaches MinIO although its object exists.
 	cfg.Transport = &wire{func(r *http.Request, next func() (*http.Response, error)) (*http.Response, error) {
 		inUpload := r.URL.Query().Has("uploadId")
 		puts := r.Method == http.MethodPut && !inUpload
@@ -186,5 +187,25 @@ func TestConcurrentRefusalsStayRefusals(t *testing.T) {
 			}
 			wg.Wait()
 		})
+	}
+}
+
+// A proxy would reuse the connection that MinIO closes after a refusal, and so lose another write.
+func TestExistingObjectIsRefusedBeforeItsUploadToMinIO(t *testing.T) {
+	t.Parallel()
+	cfg := config(t, lab.SharedS3(t))
+	var uploads atomic.Int64
+	cfg.Transport = &wire{func(r *http.Request, next func() (*http.Response, error)) (*http.Response, error) {
+		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/k") {
+			uploads.Add(1)
+		}
+		return next()
+	}}
+	s := open(t, cfg)
+
+	for _, want := range []error{nil, fs.ErrExist} {
+		_, err := s.WriteFile(t.Context(), "k", []byte("mine"), &filestore.PutOptions{IfAbsent: true})
+		require.ErrorIs(t, err, want)
+		require.EqualValues(t, 1, uploads.Load())
 	}
 }

@@ -16,7 +16,10 @@ const minUpload = responseMargin / 3
 
 // Overdue returns the inquiry about a call on the guard's connection.
 func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
-	call := probe.Call{Session: g.session, Connected: g.connected, Pooler: g.s.pooler, Query: overdue.Query}
+	call := probe.Call{
+		Session: g.session, Connected: g.connected, Pooler: g.s.pooler,
+		Query: overdue.Query, Untimed: overdue.Untimed,
+	}
 	uploaded := time.Now().Add(overdue.Upload)
 
 	// A stalled server may start the statement late, but has done so once it responds to others.
@@ -34,16 +37,18 @@ func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 		}
 
 		activity := g.s.activityOf(connbudget.Housekeeping(r.ctx), g.server, call)
-		if activity == probe.Unknown {
+		mayBeOnItsWay := activity == probe.Idle || activity == probe.Hidden
+		if mayBeOnItsWay && overdue.Upload > minUpload && time.Now().Before(uploaded) {
+			responsiveSince = time.Time{} // The statement may be yet to start.
+			return false
+		}
+		if activity == probe.Unknown || activity == probe.Hidden {
 			responsiveSince = time.Time{}
 			return r.top.Load().cfg.EndSilentCalls && !overdue.Untimed
 		}
+
 		if responsiveSince.IsZero() {
 			responsiveSince = time.Now()
-		}
-		if activity == probe.Idle && overdue.Upload > minUpload && time.Now().Before(uploaded) {
-			responsiveSince = time.Time{} // The statement may be yet to start.
-			return false
 		}
 		return activity != probe.Running
 	}
@@ -73,7 +78,9 @@ func (s *source) activityOf(ctx context.Context, server string, call probe.Call)
 	_ = s.withConn(ctx, pool, s.loginTimeout(aliveTimeout), func(conn driver.Conn) error {
 		reported, responder, err := s.prober.Activity(ctx, conn, s.slack.Of(aliveTimeout), call)
 		switch {
-		case err != nil, responder == "":
+		case err != nil:
+		case responder == "":
+			activity = probe.Hidden
 		case server == "", responder == server:
 			activity = reported
 		case s.strands(responder):

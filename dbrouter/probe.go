@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/position"
@@ -26,6 +27,9 @@ type probeResult struct {
 var (
 	errUnprobed       = errors.New("it has not been probed yet")
 	errMasterUnprobed = errors.New("its position could not be checked against the master's")
+
+	// errLoginTimeout tells a login from the driver's ping of an open connection.
+	errLoginTimeout = fmt.Errorf("%w", context.DeadlineExceeded)
 
 	unprobed = &probeResult{posErr: errUnprobed}
 )
@@ -58,7 +62,11 @@ func (s *source) tryConns(ctx context.Context, db *sql.DB, login time.Duration, 
 		dial, cancel := context.WithTimeout(ctx, s.slack.Of(login))
 		conn, err := db.Conn(dial)
 		if err != nil && contextEnded(dial) {
-			err = cmp.Or(ctx.Err(), context.DeadlineExceeded)
+			timeout := context.DeadlineExceeded
+			if loginFailed(err) {
+				timeout = errLoginTimeout
+			}
+			err = cmp.Or(ctx.Err(), timeout)
 		}
 		cancel()
 		if err != nil {
@@ -108,7 +116,11 @@ func (s *source) probeOn(ctx context.Context, db *sql.DB, login, query time.Dura
 		rep, err = s.prober.Probe(ctx, conn, s.slack.Of(query))
 		return err
 	})
-	if errors.Is(err, context.DeadlineExceeded) {
+
+	// A login that hangs while the monitor's probes succeed casts no doubt on the open connections.
+	inLogin := errors.Is(err, errLoginTimeout) || loginFailed(err)
+	onlyLogin := inLogin && s.timeoutCount() == 0
+	if errors.Is(err, context.DeadlineExceeded) && !onlyLogin {
 		s.wasSilent.Store(true)
 	} else if err == nil && !s.servers.leadsElsewhere(rep.Server) && s.wasSilent.Swap(false) {
 		s.suspectConns() // The server responds again, but perhaps only on new connections.

@@ -3,6 +3,7 @@ package failover
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -115,8 +117,9 @@ var situations = []situation{
 	{"slow upload", finishes, slowLink(onPostgres), uploadOf(textOf(2 << 20))},
 	{"slow upload, nullable", finishes, slowLink(onPostgres), uploadOf(sql.NullString{String: textOf(2 << 20), Valid: true})},
 	{"shared sessions without Pooler", finishes, undeclaredPooler, inTx(noTimeout, longSleep)},
-	{"slow upload, unprepared", finishes, slowLink(onPostgres), insertOf(textOf(2 << 20))},
-	{"slow upload, shared sessions", finishes, slowLink(undeclaredPooler), insertOf(textOf(2 << 20))},
+	{"slow upload, unprepared", finishes, slowLink(onPostgres), insertOf(textOf(2<<20), noTimeout)},
+	{"slow upload, unknown size", finishes, slowLink(onPostgres), insertOf(document{textOf(2 << 20)}, noTimeout)},
+	{"slow upload, shared sessions", finishes, slowLink(undeclaredPooler), insertOf(textOf(2<<20), noTimeout)},
 	{"script with Pooler, MySQL", finishes, asPooled(onMySQL), inTx(scriptStart + "DO SLEEP(14)")},
 	{"script with Pooler, short statements", finishes, asPooled(ownMariaDB),
 		inTx(scriptStart + strings.Repeat("DO SLEEP(0.5);", 28))},
@@ -128,7 +131,9 @@ var situations = []situation{
 	{"EndSilentCalls, dead connection, DDL", fails, endingSilent(deadConnection(onPostgres)), inTx(slowDDL)},
 	{"EndSilentCalls, dead connection, after DDL", fails, endingSilent(deadConnection(hidden)), inTx(scriptStart, insertRow)},
 	{"EndSilentCalls, dead connection, next user", fails, endingSilent(deadConnection(hidden)), afterScript(inTx(insertRow))},
-	{"EndSilentCalls, dead connection, large value", fails, endingSilent(deadConnection(hidden)), uploadOf(textOf(3 << 20))},
+	{"EndSilentCalls, dead connection, large value", fails, endingSilent(deadConnection(onPostgres)), uploadOf(textOf(3 << 20))},
+	{"EndSilentCalls, stall, large value", fails, endingSilent(stalled), uploadOf(textOf(3 << 20))},
+	{"EndSilentCalls, hidden activity, slow upload", finishes, endingSilent(slowLink(hidden)), uploadOf(textOf(2 << 20))},
 }
 
 // The router ends a call on a dead connection, and none that the server will complete. Each
@@ -156,6 +161,35 @@ func TestConnectTimeoutStillEndsACall(t *testing.T) {
 		s.begin()
 		defer s.end()
 		require.Equal(t, fails, fateOf(ctx, call()))
+	})
+}
+
+// Logins that hang say nothing about the connections that are open.
+func TestConnectTimeoutSparesOpenConnections(t *testing.T) {
+	skip.UnlessLong(t) // One late probe would close the connections too.
+	eachPostgresDriver(t, func(t *testing.T, driver, settings string) {
+		s := onPostgres(t)
+		name := s.addProxy(t)
+		r := openUnstretched(t, dbrouter.Config{DriverName: driver, DataSource: s.dsn + settings})
+		ctx := timing.Context(t)
+		held := reserveConn(ctx, t, r.DB())
+		<-time.After(2 * time.Second) // The monitor has logged in by then.
+
+		deaf := listen(t)
+		defer deaf.Close()
+		name.SetTarget(deaf.Addr().String())
+		name.SetDelay(50 * time.Millisecond) // Two probes then overlap, and one of them has to log in.
+
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { _ = wholeTx(ctx, t, r.DB())() })
+		login, err := deaf.Accept()
+		require.NoError(t, err)
+		defer login.Close()
+		require.NoError(t, held.Close())
+
+		<-time.After(eventLength)
+		require.NoError(t, wholeTx(ctx, t, r.DB())())
 	})
 }
 
@@ -318,6 +352,11 @@ func queryOf(query string) preparation {
 
 func textOf(size int) string { return strings.Repeat("x", size) }
 
+// A document is a value whose size the router cannot see with pgx.
+type document struct{ text string }
+
+func (d document) Value() (driver.Value, error) { return d.text, nil }
+
 // uploadOf prepares its statement first, so that the session looks idle until the value has arrived.
 func uploadOf(value any) preparation {
 	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
@@ -331,9 +370,9 @@ func uploadOf(value any) preparation {
 }
 
 // insertOf sends its statement with the value, so that the session looks active meanwhile.
-func insertOf(value string) preparation {
+func insertOf(value any, before ...string) preparation {
 	return func(ctx context.Context, t *testing.T, db *sql.DB) func() error {
-		tx := beginWith(ctx, t, db, noTimeout)
+		tx := beginWith(ctx, t, db, before...)
 		return func() error {
 			_, err := tx.ExecContext(ctx, "INSERT INTO t VALUES (1, $1)", value)
 			return err

@@ -18,7 +18,8 @@ type Activity int
 
 // The activities.
 const (
-	Unknown Activity = iota // the server does not respond, or does not show its sessions
+	Unknown Activity = iota // the server does not respond
+	Hidden                  // it does not show its sessions
 	Running                 // it runs a statement that may be the call's
 	Idle                    // the call's session runs nothing, but its request may be on the way
 	Ended                   // the call's session no longer exists
@@ -42,6 +43,7 @@ type Call struct {
 	Session   uint64    // the number that its connection had after the login, or zero if unknown
 	Connected time.Time // when that was
 	Pooler    bool
+	Untimed   bool          // the server may complete it, however long its request takes to arrive
 	Query     string        // empty for a call such as a ping
 	MinAge    time.Duration // the least time for which its statement has run, if it still does
 }
@@ -54,7 +56,7 @@ func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Du
 
 	i := slices.IndexFunc(sessions, func(s row) bool { return s.flag("own") })
 	if i < 0 {
-		return Unknown, "", r.failure // A list that lacks this session may lack any other.
+		return Hidden, "", r.failure // A list that lacks this session may lack any other.
 	}
 	own := sessions[i]
 
@@ -63,10 +65,9 @@ func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Du
 		sessions = slices.DeleteFunc(sessions, call.isSession)
 	}
 
-	// Waiting for the client is a part of COPY. Any other statement has not arrived in full.
-	copies := statement.Scan(p.Dialect, call.Query).Has(statement.Copy)
+	// A statement that waits for its client has not arrived in time, unless it is untimed, as COPY is.
 	runs := func(s row) bool {
-		incomplete := s.flag("receiving") && !copies
+		incomplete := s.flag("receiving") && !call.Untimed
 		return s.flag("running") && !incomplete
 	}
 	candidates := call.candidates(p.Dialect, sessions)
@@ -75,7 +76,7 @@ func (p *Prober) Activity(ctx context.Context, conn driver.Conn, timeout time.Du
 	unlisted := call.Session != 0 && !slices.ContainsFunc(sessions, call.isSession)
 	switch {
 	case slices.ContainsFunc(sessions, hides), call.Session == 0 && own.flag("hidden"):
-		a = Unknown
+		a = Hidden
 	case slices.ContainsFunc(candidates, runs):
 		a = Running
 	case unlisted && !restarted && p.Dialect == dialect.MySQL && r.mayExist(ctx, call.Session):

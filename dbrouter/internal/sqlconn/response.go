@@ -22,7 +22,7 @@ type wait struct {
 type OverdueCall struct {
 	Query   string        // empty for a call such as a ping or BEGIN
 	Upload  time.Duration // how much longer its request may take to arrive
-	Untimed bool          // a working server may take longer than the timeout; see Options.EndSilent
+	Untimed bool          // a working server may take longer than the timeout
 }
 
 func neverOverdue(query string) wait { return wait{OverdueCall: OverdueCall{Query: query}} }

@@ -1,6 +1,9 @@
 package sqlconn
 
-import "github.com/nines-go/nines/dbrouter/internal/statement"
+import (
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
 
 // noteTiming reports whether a statement may outlast the timeout on a working server. c.timing
 // keeps the highest timing until the connection returns to the pool.
@@ -10,9 +13,11 @@ func (c *Conn) noteTiming(query string) (untimed bool) {
 	return c.isUntimed(timing)
 }
 
-// timingOf scans the text only if the result matters.
+// timingOf scans the text only if the result matters. PostgreSQL shows a request that is still
+// arriving, which is lost only if the server times it.
 func (c *Conn) timingOf(query string) statement.Timing {
-	if !c.pool.EndSilent || !c.limited {
+	matters := c.pool.EndSilent || c.pool.Dialect == dialect.Postgres
+	if !matters || !c.limited {
 		return statement.Timed
 	}
 	return statement.TimingOf(c.pool.Dialect, query)

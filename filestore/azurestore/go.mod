@@ -9,7 +9,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.1
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.14.1
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/nines-go/nines v0.0.0-20270101212312-a6f8c118b37d
+	github.com/nines-go/nines v0.0.0-20270102043118-359f59195a36
 	github.com/stretchr/testify v1.12.1
 )
 

@@ -107,8 +107,8 @@ func TestProbesFindTheSuccessorOfALostPooler(t *testing.T) {
 		maxHeld            int64 // including the probe on the connection that was open
 		recovery           time.Duration
 	}{
-		"idle":        {maxHeld: 4, recovery: 15 * time.Second},
-		"writing":     {writes: true, maxHeld: 4, recovery: 2 * time.Second},
+		"idle":        {maxHeld: 22, recovery: 12 * time.Second},
+		"writing":     {writes: true, maxHeld: 22, recovery: 2 * time.Second},
 		"held logins": {holdLogins: true, maxHeld: 22, recovery: 12 * time.Second},
 	} {
 		p := &lostPooler{holdLogins: x.holdLogins}

@@ -108,8 +108,9 @@ func TestLinksStayStalledUntilThePeersAreBackFromAnOutage(t *testing.T) {
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		a, b := nodes[0], nodes[1]
-		a.db.down.Store(true)
 		b.db.down.Store(true)
+		time.Sleep(300 * time.Millisecond) // A row of b that a reads only later would end the silence.
+		a.db.down.Store(true)
 		time.Sleep(20 * time.Second)
 
 		a.db.down.Store(false)

@@ -37,7 +37,7 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.3", "worker-makes-web-unready", "pgx/service-down", `^honest: .* unready`},
 
 	{"0.1.4", "no-mutex-after-restart", "one-pool-pgx/restart", `^back: .* (mutex|trylock) on`},
-	{"0.1.4", "locked-table-takes-pool", "one-pool-pgx/alter", `^guest: .* held \d+ connections .* share is 9`},
+	{"0.1.4", "locked-table-takes-pool", "one-pool-pgx/alter", `^guest: .* held \d+ connections .* share is 8`},
 	{"0.1.4", "rotation-stops-cluster", "one-pool-pgx/rotation", `^back: .* (leader|publish) on`},
 	{"0.1.4", "lost-host-is-not-left", "one-pool-pgx/lost-host", `^back: .* (queries|reads|enqueue) on`},
 	{"0.1.4", "read-only-restarts-leader", "pgx/read-only", `^back: .* leader began anew`},

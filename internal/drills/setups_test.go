@@ -13,7 +13,7 @@ const (
 	appConns        = 10
 	backgroundConns = 8 // of a second pool
 	libraryConns    = 6 // what a single pool adds for the library
-	shareConns      = 9 // the most that the library holds while a part is busy or its table locked
+	shareConns      = 8 // the most that the library holds while a part is busy or its table locked
 	connectTimeout  = 5 * time.Second
 )
 

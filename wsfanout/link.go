@@ -58,6 +58,7 @@ type link struct {
 	encoder     wire.Encoder // the unfinished frame, which follows items
 	queued      int          // bytes of live and ephemeral records in items and encoder
 	posting     int          // bytes of such records that the sender is posting
+	ephemeral   int          // an upper bound on the bytes of ephemeral messages that have not arrived
 	behind      bool         // queued + posting exceeded maxBacklog and has not recovered
 	sending     bool         // something is queued or being posted
 	running     bool         // the sender goroutine exists
@@ -105,15 +106,7 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 		p.items = append(p.items, revocations...)
 	}
 	for _, m := range messages {
-		switch m := m.(type) { // Other messages are bounded by the publishes in flight.
-		case *wire.Live:
-			p.queued += len(m.Record.Data)
-		case *wire.Pub:
-			if m.Ephemeral {
-				p.queued += len(m.Data)
-			}
-		}
-		if p.encoder.Append(m) {
+		if p.admit(m) && p.encoder.Append(m) {
 			p.endFrame()
 		}
 	}

@@ -41,3 +41,15 @@ func (m *Mesh) Stats() Stats {
 	}
 	return s
 }
+
+// Retained returns the bytes of a lane that a process has not acknowledged.
+func (m *Mesh) Retained(id string, lane Lane) int {
+	p := m.peer(id)
+	if p == nil {
+		return 0
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.out[lane].retained
+}

@@ -422,6 +422,19 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
+func TestSimulationWithAFullSendWindow(t *testing.T) {
+	for name, cfg := range configs {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg.fullWindow = true
+			for seed := range seeds(1, 100) {
+				_, err := simulate(uint64(seed+1), cfg)
+				require.NoError(t, err, "seed %d", seed+1)
+			}
+		})
+	}
+}
+
 func TestSimulationIsDeterministic(t *testing.T) {
 	cfg := configs["chaos"]
 	cfg.verbose = true

@@ -121,5 +121,39 @@ func (n *Node) CheckCounters() error {
 	if installing != n.installBytes {
 		return fmt.Errorf("%d bytes of copies counted, %d in flight", n.installBytes, installing)
 	}
+	return n.checkWindow()
+}
+
+// filler is the weight that FillWindow adds.
+const filler = 1 << 40
+
+// FillWindow leaves each partition only one small publish in flight.
+func (n *Node) FillWindow() { n.inFlight.Add(filler) }
+
+// InFlight returns the weight in the send window.
+func (n *Node) InFlight() int { return int(n.inFlight.Load() % filler) }
+
+func (n *Node) checkWindow() error {
+	total := 0
+	for i := range n.partitions {
+		p := &n.partitions[i]
+		weight := 0
+		for _, pending := range p.publishes.all()[:p.window.admitted] {
+			if pending.inFlight {
+				weight += pending.weight()
+			}
+		}
+		for _, a := range p.window.abandoned.all() {
+			weight += a.weight
+		}
+		if weight != p.window.weight {
+			return fmt.Errorf("partition %d: a weight of %d counted, %d in flight", i, p.window.weight, weight)
+		}
+		total += weight
+	}
+
+	if total != n.InFlight() {
+		return fmt.Errorf("a weight of %d counted, %d in flight", n.InFlight(), total)
+	}
 	return nil
 }

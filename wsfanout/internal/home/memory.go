@@ -118,6 +118,7 @@ func (n *Node) trim() {
 func (p *partition) trim() {
 	n, c := p.node, p.copy
 	p.publishes.shrink()
+	p.window.abandoned.shrink()
 	if p.leader != nil {
 		p.leader.unacked.shrink()
 	}

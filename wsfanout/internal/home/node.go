@@ -1,6 +1,7 @@
 package home
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -37,6 +38,8 @@ type Node struct {
 	nextTrim     int
 	sweeps       [numClasses]sweep
 	nearBudget   bool // the budget was nearly used up when it was last enforced
+
+	inFlight atomic.Int64 // the sum of windowShare.weight, which all shards change
 }
 
 // New returns a Node that does nothing until its first settled View.

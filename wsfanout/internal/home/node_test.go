@@ -189,6 +189,25 @@ func TestCancelledPublishIsNotAcknowledged(t *testing.T) {
 	require.Zero(t, s.nodes["B"].Stats().Publishing)
 }
 
+func TestCancelledPublishStaysInTheWindow(t *testing.T) {
+	for until, steps := range map[string][]string{
+		"its response": {"run"},
+		"a new term":   {"crash A", "view B: B A=dead", "tick 3s"},
+		"its expiry":   {"crash A", "tick 61s"},
+	} {
+		s := startStage(t, home.Config{}, "A", "B")
+		origin := s.nodes["B"]
+		h, err := origin.Publish(s.now, home.Publish{Topic: "t", ID: "m1"})
+		require.NoError(t, err)
+		s.take("B")
+
+		origin.Cancel(h)
+		require.Positive(t, origin.InFlight())
+		s.play(steps...)
+		require.Zero(t, origin.InFlight(), until)
+	}
+}
+
 func TestTwoPublishesWithOneIDAreOneMessage(t *testing.T) {
 	s := startStage(t, home.Config{}, "A", "B")
 	s.play("attach b B", "run")

@@ -91,25 +91,24 @@ func (n *Node) publish(pub Publish) (Handle, error) {
 	}
 
 	p.publishes.push(pending)
-	p.sendPublish(p.publishes.len() - 1)
+	p.sendWaiting()
 	p.sendWant()
 	return h, nil
 }
 
-// sendPublish sends the i-th pending publish to the leader, if that is a member. Otherwise it is
-// sent when the leader returns or another node leads.
-func (p *partition) sendPublish(i int) {
+// sendPublish sends the i-th pending publish to the leader, and reports whether that is a member.
+// If not, the publish is sent when the leader returns or another node leads.
+func (p *partition) sendPublish(i int) bool {
 	pubs := p.publishes.all()
 	pending := pubs[i]
-	pending.maybeAppended = pending.maybeAppended || pending.inFlight
-	pending.inFlight = false
-	pending.directUntil = 0
+	p.endAttempt(pending)
 	if !p.node.isMember(p.active.Term.Node) {
-		return
+		return false
 	}
 
 	pending.inFlight = true
 	pending.refused = false
+	p.addWeight(pending.weight())
 
 	m := p.shard.pool.Pubs.New()
 	*m = wire.Pub{
@@ -123,12 +122,34 @@ func (p *partition) sendPublish(i int) {
 		m.After = pubs[i-1].seq
 	}
 	p.send(p.active.Term.Node, m)
+	return true
+}
+
+// endAttempt stops waiting for the response to a publish that will be sent again.
+func (p *partition) endAttempt(pending *pendingPublish) {
+	pending.maybeAppended = pending.maybeAppended || pending.inFlight
+	pending.directUntil = 0
+	p.endFlight(pending)
+}
+
+// repeatPublishes starts again with the oldest pending publish.
+func (p *partition) repeatPublishes() {
+	for _, pending := range p.publishes.all() {
+		p.endAttempt(pending)
+	}
+	p.releaseAll()
+
+	p.window.admitted = 0
+	p.sendWaiting()
 }
 
 // removePublish removes the i-th pending publish.
 func (p *partition) removePublish(i int) {
 	s, pending := p.shard, p.publishes.all()[i]
 	p.publishes.remove(i)
+	if i < p.window.admitted {
+		p.window.admitted--
+	}
 	if !pending.Generated {
 		delete(s.byID, windowID{pending.Topic, pending.ID})
 	}
@@ -138,23 +159,32 @@ func (p *partition) removePublish(i int) {
 	}
 }
 
+// cancel sends no waiting publish, because that could be a later one of a batch that is being
+// canceled.
 func (n *Node) cancel(h Handle) {
 	p := &n.partitions[uint64(h)%uint64(len(n.partitions))]
 	for i, pending := range p.publishes.all() {
 		if pending.waiters = slices.DeleteFunc(pending.waiters, func(w waiter) bool { return w.handle == h }); len(pending.waiters) == 0 {
-			p.removePublish(i)
+			p.abandonPublish(i)
 			return
 		}
 	}
 }
 
 func (p *partition) onPubAck(m *wire.PubAck) {
+	p.releaseAcknowledged(m)
+	p.finishPublish(m)
+	p.sendWaiting()
+}
+
+// finishPublish passes a response to the publish that waits for it, if there is one.
+func (p *partition) finishPublish(m *wire.PubAck) {
 	i := slices.IndexFunc(p.publishes.all(), func(pending *pendingPublish) bool { return pending.ID == m.ID && pending.Topic == m.Topic })
 	if i < 0 {
 		return
 	}
 	pending := p.publishes.all()[i]
-	pending.inFlight = false
+	p.endFlight(pending)
 	if m.NoReplica {
 		pending.refused = true
 		return
@@ -178,7 +208,7 @@ func (p *partition) expirePublishes() {
 			pending.waiters = pending.waiters[1:]
 		}
 		if len(pending.waiters) == 0 {
-			p.removePublish(i)
+			p.abandonPublish(i)
 			i--
 		}
 	}

@@ -86,6 +86,7 @@ type partition struct {
 	edgeUsage usage                 // the memory of their rings
 	publishes fifo[*pendingPublish] // this node's unacknowledged publishes, oldest first
 	lastSeq   uint64                // the sequence number of the latest publish (R26)
+	window    windowShare
 
 	nextCheck  time.Duration // when the tick next applies R1
 	nextExpiry time.Duration // no record or topic expires before this time

@@ -258,11 +258,12 @@ func (p *partition) viewChanged(added []string) {
 		p.send(p.promised.Term.Node, &wire.ViewUpdate{Header: p.header(), Term: p.promised.Term, View: n.viewFor(p.promised.Term.Node)})
 	}
 	if slices.Contains(added, p.active.Term.Node) {
-		for i, b := range p.publishes.all() {
+		for i, b := range p.publishes.all()[:p.window.admitted] {
 			if !b.inFlight {
 				p.sendPublish(i)
 			}
 		}
+		p.sendWaiting()
 	}
 	switch p.role {
 	case idle:

@@ -33,6 +33,9 @@ func (p *partition) resync(peer string) {
 		p.send(peer, &wire.Active{Header: p.header(), Term: p.term, Replica: p.replica})
 		p.checkPlacement(true)
 	}
+	if p.active.Replica == peer { // Its acknowledgements may be among the lost frames (R30).
+		p.releaseAll()
+	}
 	if p.active.Term.Node == peer {
 		p.followLeader(p.active)
 		if p.role == idle {

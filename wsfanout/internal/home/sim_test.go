@@ -60,6 +60,7 @@ type simConfig struct {
 	verbose           bool
 	bursts            int  // the number of bursts of publishes with generated IDs
 	mixed             bool // some nodes use older frame formats
+	fullWindow        bool // publishes wait for the send window
 	refutable         bool // a process that was reported dead can return
 	mayLoseSingleCopy bool // an acknowledgement with one copy may be lost silently
 	mayLosePair       bool // so may one whose leader and replica both crashed
@@ -232,6 +233,9 @@ func (s *sim) start(settle time.Duration) *process {
 	n, err := home.New(cfg)
 	if err != nil {
 		panic(err)
+	}
+	if s.cfg.fullWindow {
+		n.FillWindow()
 	}
 	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, checked: map[termTopic]home.TopicMark{}}
 	if p.wire = wire.Newest; s.cfg.mixed {

@@ -173,9 +173,7 @@ func (p *partition) followLeader(t wire.TermInfo) {
 	for _, e := range p.edges {
 		e.subscribe()
 	}
-	for i := range p.publishes.len() {
-		p.sendPublish(i)
-	}
+	p.repeatPublishes()
 }
 
 // sendReturn reports to the leader the topic ends that this node is about to discard: its orphans

@@ -40,6 +40,8 @@ func (n *Node) tick() {
 		}
 		p.expirePublishes()
 		p.repeatDirect()
+		p.releaseExpired()
+		p.sendWaiting()
 		if len(p.edges) > 0 {
 			p.dropIdleEdges()
 		}

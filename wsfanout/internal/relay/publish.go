@@ -94,6 +94,7 @@ func (n *Node) Cancel(h home.Handle) {
 	s := &n.shards[h%home.Handle(len(n.shards))]
 	if b := s.byHandle[h]; b != nil {
 		b.canceled = true
+		b.Publish = home.Publish{} // It stays in the queue for as long as a request is in flight.
 		delete(s.byHandle, h)
 	}
 }

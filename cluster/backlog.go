@@ -1,0 +1,17 @@
+package cluster
+
+import (
+	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+func init() {
+	serving.Backlog = func(node any, peer string) int {
+		if n, ok := node.(*Node); ok {
+			if mesh := n.messenger.fastPath.Load(); mesh != nil {
+				return mesh.Retained(peer, link.Live)
+			}
+		}
+		return 0
+	}
+}

@@ -1,0 +1,132 @@
+package home
+
+import (
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// A link cannot take a message back, and everything else waits behind it. The send window therefore
+// bounds the weight of the publishes that a node has in flight (R11). Further ones wait in their
+// partition, where a timeout removes them.
+const (
+	// sendWindow is the weight up to which every partition may send. By default, SQL links carry it
+	// in a second.
+	sendWindow = 8 << 20
+	// Up to maxInFlight, a partition may still use its reserve, so that a flooded topic or a stalled
+	// peer does not stop the others. Above that, it may send one smallPublish at a time.
+	maxInFlight      = 48 << 20
+	partitionReserve = 16 << 10
+	smallPublish     = 2 << 10
+
+	// publishOverhead is the weight of a publish besides its data.
+	publishOverhead = 128
+	// abandonedFactor multiplies the weight of a publish whose callers have given up. The queues are
+	// thus shorter while they cause timeouts.
+	abandonedFactor = 4
+)
+
+// A windowShare is a partition's part of the send window.
+type windowShare struct {
+	admitted  int // how many of the pending publishes have been sent in this term; the rest wait
+	weight    int // of the publishes in flight, including the abandoned ones
+	abandoned fifo[abandonedPublish]
+}
+
+// An abandonedPublish was in flight when its last waiter left. It is never sent again.
+type abandonedPublish struct {
+	id        windowID
+	generated bool // no other publish has its ID
+	weight    int
+	expires   time.Duration // in case its response is lost
+}
+
+func (pending *pendingPublish) weight() int { return len(pending.Data) + publishOverhead }
+
+// sendWaiting sends the publishes that wait, in order, as far as the window has room.
+func (p *partition) sendWaiting() {
+	w := &p.window
+	for w.admitted < p.publishes.len() && p.hasRoom(p.publishes.all()[w.admitted]) {
+		if !p.sendPublish(w.admitted) {
+			return
+		}
+		w.admitted++
+	}
+}
+
+func (p *partition) hasRoom(pending *pendingPublish) bool {
+	switch total := p.node.inFlight.Load(); {
+	case total < sendWindow:
+		return true
+	case total < maxInFlight:
+		return p.window.weight < partitionReserve
+	}
+	return p.window.weight == 0 && pending.weight() <= smallPublish
+}
+
+func (p *partition) addWeight(weight int) {
+	p.window.weight += weight
+	p.node.inFlight.Add(int64(weight))
+}
+
+// endFlight takes a publish out of the window, if it is in flight.
+func (p *partition) endFlight(pending *pendingPublish) {
+	if pending.inFlight {
+		pending.inFlight = false
+		p.addWeight(-pending.weight())
+	}
+}
+
+// abandonPublish removes the i-th pending publish. If that is in flight, it stays in the window.
+func (p *partition) abandonPublish(i int) {
+	if pending := p.publishes.all()[i]; pending.inFlight {
+		// The ID is copied because it may share the memory of the data.
+		a := abandonedPublish{
+			id:        windowID{pending.Topic, strings.Clone(pending.ID)},
+			generated: pending.Generated,
+			weight:    abandonedFactor * pending.weight(),
+			expires:   p.node.now + 2*p.node.cfg.Uncertain,
+		}
+		p.window.abandoned.push(a)
+		p.addWeight(a.weight)
+		p.endFlight(pending)
+	}
+	p.removePublish(i)
+}
+
+// releaseAcknowledged releases the abandoned publishes that m responds to. A leader may respond
+// only once to several with the same ID.
+func (p *partition) releaseAcknowledged(m *wire.PubAck) {
+	for i := 0; i < p.window.abandoned.len(); {
+		a := &p.window.abandoned.all()[i]
+		if a.id != (windowID{m.Topic, m.ID}) {
+			i++
+			continue
+		}
+
+		unique := a.generated
+		p.release(i)
+		if unique {
+			return
+		}
+	}
+}
+
+func (p *partition) releaseExpired() {
+	for q := &p.window.abandoned; q.len() > 0 && q.all()[0].expires <= p.node.now; {
+		p.release(0)
+	}
+}
+
+// releaseAll releases the abandoned publishes when no response to them can be expected.
+func (p *partition) releaseAll() {
+	for p.window.abandoned.len() > 0 {
+		p.release(0)
+	}
+}
+
+func (p *partition) release(i int) {
+	p.addWeight(-p.window.abandoned.all()[i].weight)
+	p.window.abandoned.remove(i)
+}

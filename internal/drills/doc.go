@@ -11,7 +11,7 @@
 // the event alone, never from what the library is seen to do. The function stall in
 // servers_test.go is the shortest example.
 //
-// The taught setups get a new event at once, and another setup gets it if its entry names it. Then
+// The taught setups get a new event unless it is special, and so does any setup that names it. Then
 // run make drills-matrix, or TestMatrixIsCurrent fails, and add a row to the tables of
 // docs/reliability.md. A new guarantee needs a fault in plants_test.go that breaks it.
 package drills

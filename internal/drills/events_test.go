@@ -19,8 +19,9 @@ type event struct {
 	prepare  func(r *rig) // runs before the nodes start; may be nil
 	standbys int
 	commits  bool // see withCommit; a pair leaves that out, because its first event may block writes
-	special  bool // it needs a server that the taught setups lack
+	special  bool // only the setups that name it get it
 	alone    bool // beside other cells, it would measure the lack of processor time
+	limited  bool // it limits the nodes' processor time on purpose; see withLimit
 	mixed    bool // it runs both releases, so there is no run on the previous one to compare with
 }
 
@@ -89,6 +90,13 @@ var eventGroups = []eventGroup{
 		{name: "cut-in-mutex-fence", run: duringStatement("hold mutex fence", cut), length: brief},
 		{name: "deploy", run: rollTo(current), prepare: startOn(previous), mixed: true},
 		{name: "rollback", run: rollTo(previous), prepare: startOn(current), mixed: true},
+	}},
+	{"Peaks", []event{
+		{name: "busy-logins", run: busyLogins, length: long, limited: true, special: true, alone: true},
+		{name: "busy-jobs", run: busyJobs, length: long, limited: true, special: true, alone: true},
+		{name: "waking-jobs", run: wakingJobs, length: long, limited: true, special: true, alone: true},
+		{name: "busy-database", run: busyDatabase, length: long, limited: true, special: true, alone: true},
+		{name: "publish-flood", run: publishFlood, length: long, limited: true, special: true, alone: true},
 	}},
 }
 

@@ -39,6 +39,7 @@ type programConfig struct {
 	Interval time.Duration // between two calls of a part
 	Bursts   bool          // call all parts at the same moment
 	Timeout  time.Duration // of a call; 0 for none
+	Peaks    bool          // serve logins and batches
 }
 
 // A node is the place of one process, which events may replace.

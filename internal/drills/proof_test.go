@@ -22,7 +22,7 @@ var (
 )
 
 // releases has the commit of each release that has known faults.
-var releases = map[string]string{"0.1.3": "c5f36152", "0.1.4": "0a8804cf"}
+var releases = map[string]string{"0.1.3": "c5f36152", "0.1.4": "0a8804cf", "0.1.5": "9f8b7b16"}
 
 // knownFaults were found in releases by other means. Each has a pattern for its violation.
 var knownFaults = []struct{ release, name, cell, violation string }{
@@ -46,6 +46,13 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.4", "waiting-commit-is-ended", "router-pgx/missing-standby", `^guest: .* long commit on`},
 	{"0.1.4", "bulk-overruns-reader", "pgx/bulk", `^safe: .* a slow reader`},
 	{"0.1.4", "unknown-zone-floods-log", "pgx/unknown-zone", `^quiet: .* lines in`},
+
+	{"0.1.5", "peak-makes-nodes-unready", "pgx/busy-logins", `^honest: .* unready .* was paused`},
+	{"0.1.5", "balancer-refuses-logins", "haproxy/busy-logins", `^guest: .* login .* 503`},
+	{"0.1.5", "workers-starve-leader", "pgx/busy-jobs", `^back: .* leader began anew`},
+	{"0.1.5", "busy-node-loses-jobs", "pgx/waking-jobs", `^guest: .* healthy job .* (is gone|is stale)`},
+	{"0.1.5", "slow-response-ends-lead", "pgx/busy-database", `^back: .* leader began anew`},
+	{"0.1.5", "late-publishes-pile-up", "pgx/publish-flood", `^guest: .* heap has grown`},
 }
 
 // reachedMark is what a planted fault writes to its node's log.

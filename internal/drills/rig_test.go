@@ -1,6 +1,7 @@
 package drills
 
 import (
+	"fmt"
 	"runtime"
 	"slices"
 	"strings"
@@ -61,6 +62,9 @@ func (r *rig) run(e event) *laws.History {
 
 	if e.commits {
 		e.run = withCommit(e.run)
+	}
+	if e.limited {
+		e.run = withLimit(e.run)
 	}
 	e.run(r, func() { r.wait(e.length) })
 	r.settle()
@@ -135,7 +139,7 @@ func (r *rig) startServers(e event) {
 	r.builder.program(r.t, r.version, s)
 	r.db = startDatabase(r.t, s, replicas)
 	r.config = programConfig{
-		Driver: s.driver, Pool: s.pool, Pooler: s.poolers > 0, Listener: s.listener,
+		Driver: s.driver, Pool: s.pool, Pooler: s.poolers > 0, Listener: s.listener, Peaks: e.limited,
 		MaxConns: appConns + libraryConns, BusyConns: busyConns, Interval: 2 * time.Second, Timeout: requestTimeout,
 	}
 	if r.db.isSQLite() {
@@ -258,6 +262,20 @@ func (r *rig) fault(f laws.Fault) (end func()) {
 // operations.
 func (r *rig) outage(name string, ends ...string) (end func()) {
 	return r.fault(laws.Fault{Name: name, Blocks: r.setup.needDatabase(), Ends: ends, Borrows: r.setup.maxSessions()})
+}
+
+// promise waits for a grace period after a moment, which is now. It then lets the program run for
+// some time, in which no call of the given operations may fail.
+func (r *rig) promise(grace time.Duration, moment string, length time.Duration, ops ...string) {
+	from := r.now() + grace
+	since := fmt.Sprintf("%.0f s after %s", grace.Seconds(), moment)
+	r.wait(grace + length)
+
+	r.update(func(h *laws.History) {
+		for _, op := range ops {
+			h.Promises = append(h.Promises, laws.Promise{Op: op, From: from, To: from + length, Since: since})
+		}
+	})
 }
 
 // leader returns the node that has led last.

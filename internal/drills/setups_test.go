@@ -23,24 +23,27 @@ type setup struct {
 	server string // postgres, mysql, mariadb or sqlite
 	driver string
 	pool   string // empty for a plain one, or else router, pgxpool or traced
-	// events names those in which the setup takes a path of its own. A setup that the manual teaches
-	// for production names none, and gets all that need no further server.
-	events string
+	// events names those in which the setup takes a path of its own.
+	events   string
+	taught   bool // the manual teaches it for production, so it also gets all that are not special
+	balancer bool // logins pass through haproxy
 
 	twoPools, listener, replica, tcp, redis bool
 	poolers                                 int
 }
 
+const peaks = " busy-logins busy-jobs waking-jobs busy-database publish-flood"
+
 var setups = []setup{
-	{name: "pgx", server: "postgres", driver: "pgx", twoPools: true},
-	{name: "pq", server: "postgres", driver: "postgres", twoPools: true},
-	{name: "mysql", server: "mysql", driver: "mysql", twoPools: true},
-	{name: "router-pgx", server: "postgres", driver: "pgx", pool: "router", twoPools: true},
-	{name: "router-pq", server: "postgres", driver: "postgres", pool: "router", twoPools: true, listener: true},
+	{name: "pgx", server: "postgres", driver: "pgx", twoPools: true, taught: true, events: peaks},
+	{name: "pq", server: "postgres", driver: "postgres", twoPools: true, taught: true, events: peaks},
+	{name: "mysql", server: "mysql", driver: "mysql", twoPools: true, taught: true, events: peaks},
+	{name: "router-pgx", server: "postgres", driver: "pgx", pool: "router", twoPools: true, taught: true},
+	{name: "router-pq", server: "postgres", driver: "postgres", pool: "router", twoPools: true, listener: true, taught: true},
 	{
 		// The other events need a server or a network. A frozen process may keep the file's write lock.
 		name: "router-sqlite", server: "sqlite", driver: "sqlite", pool: "router",
-		events: "export read-lock vacuum bulk unknown-zone short-lifetime service-down kill kill-in-fence deploy rollback",
+		events: "export read-lock vacuum bulk unknown-zone short-lifetime service-down kill kill-in-fence deploy rollback" + peaks,
 	},
 	{
 		name: "one-pool-pgx", server: "postgres", driver: "pgx",
@@ -67,13 +70,14 @@ var setups = []setup{
 	},
 	{name: "mariadb", server: "mariadb", driver: "mysql", events: "dump restore alter idle-timeout switchover cut-in-fence"},
 	{name: "sqlite", server: "sqlite", driver: "sqlite", events: "read-lock export kill"},
-	{name: "tcp", server: "postgres", driver: "pgx", tcp: true, events: "stall-20s kill freeze cut deploy"},
+	{name: "tcp", server: "postgres", driver: "pgx", tcp: true, events: "stall-20s kill freeze cut deploy" + peaks},
 	{name: "redis", server: "postgres", driver: "postgres", redis: true, events: "stall-20s redis-restart kill"},
+	{name: "haproxy", server: "postgres", driver: "pgx", twoPools: true, balancer: true, events: "busy-logins"},
 }
 
 func (s setup) gets(e event) bool {
-	if s.events == "" {
-		return !e.special
+	if s.taught && !e.special {
+		return true
 	}
 	return slices.Contains(strings.Fields(s.events), e.name)
 }

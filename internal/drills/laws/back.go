@@ -25,6 +25,8 @@ func (h *History) judgeBack(violate report) {
 	h.judgeTenures("leader", violate)
 	h.judgeTenures("duty", violate)
 	h.judgeRescues(violate)
+	h.judgeStarts(violate)
+	h.judgePromises(violate)
 }
 
 // tenuresPerFault allows for a takeover, and for the return to the preferred node.
@@ -48,7 +50,8 @@ func (h *History) judgeTenures(op string, violate report) {
 	}
 
 	for _, r := range h.Select("tenure", "") {
-		if r.Name == op && r.End > h.Start && !explain(r.End) {
+		mayLapse := h.overloaded(op, r.End-Bound, r.End)
+		if r.Name == op && r.End > h.Start && !mayLapse && !explain(r.End) {
 			violate(r.End, "%s began anew on %s, more often than the event explains", op, r.Node)
 		}
 	}

@@ -11,6 +11,7 @@ var (
 	// the program's own timeout.
 	Statements = []string{
 		"queries", "reads", "order", "commit", "transaction", "statement", "long commit", "download", "export", "bulk", "audit",
+		"login", "flood hub",
 	}
 	// Calls run statements for the application. They may also give up while a fault blocks them.
 	Calls = []string{"values", "limits", "reopened", "files", "old file", "enqueue", "trylock"}
@@ -22,6 +23,8 @@ func (h *History) judgeGuest(violate report) {
 	h.judgeSampling(violate)
 	h.judgeSessions(violate)
 	h.judgeShares(violate)
+	h.judgeBatches(violate)
+	h.judgeHeaps(violate)
 
 	for _, op := range slices.Concat(Statements, Calls, JointCalls) {
 		for _, r := range h.Select(op, "") {

@@ -40,10 +40,11 @@ type History struct {
 	Shares         map[string]Share // by the Name of their samples
 	Subscribers    []string         // the Node of each subscriber's records
 
-	Faults  []Fault
-	Records []Record // in the order of their arrival
-	Ledger  []Row    // the application's table, in the order of its IDs
-	Stop    []Record // the log lines, leftovers and failed exits after End, when all nodes shut down
+	Faults   []Fault
+	Promises []Promise
+	Records  []Record // in the order of their arrival
+	Ledger   []Row    // the application's table, in the order of its IDs
+	Stop     []Record // the log lines, leftovers and failed exits after End, when all nodes shut down
 
 	byOp map[string][]*Record // the index of Select, after whose first call only Add may change Records
 }
@@ -78,6 +79,7 @@ type Fault struct {
 	Loses      []string // the topics in which the manual allows a gap that is not filled
 	Borrows    int      // how many connections the manual allows the library beyond its usual share
 	Routine    bool     // it is no reason to log a warning
+	Peak       bool     // it is an overload, so what it blocks is slow, and may come and go
 }
 
 func (f Fault) concerns(node string) bool { return f.Node == "" || f.Node == node }

@@ -18,8 +18,12 @@ func (h *History) judgeHonest(violate report) {
 			violate(h.End, "%v has no check named %q", t, strings.Join(t.checks, " or "))
 		}
 
-		stopped := func(f Fault) bool { return f.Stops && f.concerns(t.node) }
-		for _, s := range h.stalls(t, stopped) {
+		// In a peak, a part that works can still miss every deadline of the program.
+		excuses := func(f Fault) bool {
+			stopped := f.Stops && f.concerns(t.node)
+			return stopped || f.Peak
+		}
+		for _, s := range h.stalls(t, excuses) {
 			if s.length() > Bound && h.concealed(t, h.withDemand(t, s)) {
 				violate(s.from, "%v made no progress for %s, but the check %q passed",
 					t, seconds(s.length()), strings.Join(t.checks, " and "))
@@ -90,9 +94,11 @@ func (h *History) staleAlarms() []Record {
 }
 
 // judgeReadiness requires that a load balancer, which acts on two failed probes in a row, keeps a
-// web node unless that node has had a fault of its own.
+// web node unless that node has had a fault of its own. In a peak, only a response counts.
 func (h *History) judgeReadiness(node string, violate report) {
-	probes := h.Select("ready", node)
+	probes := slices.DeleteFunc(h.Select("ready", node), func(r Record) bool {
+		return r.Late && h.overloaded(r.Op, r.Start, r.End)
+	})
 	for i := 1; i < len(probes); i++ {
 		first, second := probes[i-1], probes[i]
 		own := h.anyFault(func(f Fault) bool {

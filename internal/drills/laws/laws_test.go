@@ -87,6 +87,10 @@ func TestLaws(t *testing.T) {
 	gap := Record{Node: "b", Op: "gap", Name: "a"}
 	tenure := Record{Op: "tenure", Name: "leader"}
 	warning := Record{Node: "a", Op: "log", Err: "WARN"}
+	peak := func(h *History) { h.Faults[0].Peak = true }
+	starts := add(Record{Node: "a", Op: "batch start", Name: "1"}, Record{Node: "b", Op: "batch start", Name: "2"})
+	heap := func(mib int64) Record { return Record{Node: "a", Op: "flood hub", Value: mib << 20} }
+	promise := func(h *History) { h.Promises = []Promise{{Op: "queries", From: 35 * s, To: 40 * s}} }
 	type steps = []func(*History)
 
 	for name, c := range map[string]struct {
@@ -185,6 +189,22 @@ func TestLaws(t *testing.T) {
 		"lasting alarm": {"honest.*not passed again", steps{change("check", 20*s, 60*s, fail)}},
 		"all unready":   {"honest.*unready", steps{change("ready", 20*s, 21*s, fail)}},
 		"peer unready":  {"honest.* b was unready", steps{stopsOneNode, change("ready", 20*s, 21*s, fail)}},
+
+		"peak without jobs":      {"back.*started no job", steps{peak}},
+		"lapses in a peak":       {"", steps{peak, starts, blocks("leader"), add(tenure, tenure, tenure)}},
+		"spared leader lapses":   {"back.*began anew", steps{peak, starts, add(tenure)}},
+		"slow part in a peak":    {"", steps{peak, starts, blocks("values"), change("values", 11*s, 43*s, drop)}},
+		"no return after a peak": {"back.*duty", steps{peak, starts, blocks("duty"), change("duty", 11*s, 46*s, drop)}},
+		"late probes in a peak":  {"", steps{peak, starts, blocks("ready"), change("ready", 20*s, 21*s, timeOut)}},
+		"unready in a peak":      {"honest.*unready", steps{peak, starts, blocks("ready"), change("ready", 20*s, 21*s, fail)}},
+		"batch runs twice":       {"safe.*twice", steps{starts, starts}},
+		"batch fails":            {"guest.*healthy job", steps{add(Record{Op: "batch outcome", Err: "gone"})}},
+		"level heap":             {"", steps{add(heap(128))}},
+		"growing heap":           {"guest.*heap", steps{add(heap(129))}},
+
+		"promise kept":        {"", steps{promise, ends("queries"), change("queries", 30*s, 34*s, fail)}},
+		"promise broken":      {"back.*2 of 12 calls", steps{promise, ends("queries"), change("queries", 30*s, 35*s, fail)}},
+		"promised calls hang": {"back.*no call", steps{promise, change("queries", 35*s, 40*s, drop)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := healthy()

@@ -108,11 +108,12 @@ func (h *History) judgeReads(violate report) {
 	}
 }
 
-// judgeOnce requires that a swap, a limited call and a forwarded request each happen at most once.
+// judgeOnce requires that a swap, a limited call, a forwarded request and a job with one attempt
+// each happen at most once.
 func (h *History) judgeOnce(violate report) {
 	seen := map[string]bool{}
 	for _, r := range h.Records {
-		if r.Name == "swapped" || r.Name == "allowed" || r.Op == "proxied" || r.Op == "forwarded" {
+		if r.Name == "swapped" || r.Name == "allowed" || r.Op == "proxied" || r.Op == "forwarded" || r.Op == "batch start" {
 			key := fmt.Sprintf("%s %s %d", r.Op, r.Name, r.Value)
 			if seen[key] {
 				violate(r.End, "%q happened twice", key)

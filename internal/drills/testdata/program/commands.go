@@ -46,6 +46,8 @@ var works = map[string]func(*program, context.Context, run) error{
 	"set reminders":    (*program).setReminders,
 	"move source":      (*program).moveSource,
 	"lose service":     (*program).loseService,
+	"batch":            (*program).enqueueBatch,
+	"flood hub":        (*program).floodHub,
 }
 
 // readCommands reads standard input. It exits when that closes, so that no node outlives the

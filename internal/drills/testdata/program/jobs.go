@@ -31,7 +31,12 @@ func (reminder) Kind() string { return "reminder" }
 // addJobs gives each node a queue of its own, so that its peers cannot hide a runner that is stuck.
 // All nodes share the queues of the schedule and of the slow jobs.
 func (p *program) addJobs(context.Context) {
-	p.runner = must(p.app.Jobs(&jobs.Config{Queues: map[string]int{"default": 2, p.Name: 2, "slow": slowWorkers}}))
+	queues := map[string]int{"default": 2, p.Name: 2, "slow": slowWorkers}
+	if p.Peaks {
+		queues[p.batchQueue()] = batchWorkers
+	}
+
+	p.runner = must(p.app.Jobs(&jobs.Config{Queues: queues}))
 	check(jobs.AddWorker(p.runner, p.work, &jobs.WorkerOptions{Backoff: 100 * time.Millisecond}))
 	check(jobs.AddWorker(p.runner, func(context.Context, *jobs.Job[reminder]) error { return nil }, nil))
 

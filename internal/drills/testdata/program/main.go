@@ -38,7 +38,7 @@ type config struct {
 	MaxConns, BackgroundConns             int
 	Epoch                                 time.Time
 	Interval, Timeout, Lifetime, IdleTime time.Duration
-	Bursts, MayHang                       bool
+	Bursts, MayHang, Peaks                bool
 }
 
 type program struct {
@@ -73,7 +73,7 @@ var (
 		(*program).addQueries, (*program).addValues, (*program).addLimits, (*program).addCache,
 		(*program).addFiles, (*program).addJobs, (*program).addMessages, (*program).addLeader,
 		(*program).addMutex, (*program).addDuty, (*program).addReads, (*program).addShares,
-		(*program).addHealth,
+		(*program).addPeaks, (*program).addHealth,
 	}
 )
 

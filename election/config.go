@@ -92,6 +92,9 @@ const (
 	// this member and, in a cluster of three or more, to a second one. A firewall or proxy that
 	// resets connections can fake both. Two leaders are then active until the old one notices its
 	// lost session, which takes up to 0.4 s. On SQLite, Proven is the same as Quiet.
+	//
+	// To keep that bound, the leader restarts Lead whenever its session takes over 0.3 s to respond,
+	// whatever the TTL. Use Quiet if the database or the process can be that busy.
 	Proven
 )
 

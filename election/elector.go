@@ -32,6 +32,8 @@ type Elector struct {
 	willing  atomic.Bool               // this process would lead if it were asked
 	draining atomic.Bool               // Drain has been called
 
+	provenTerm atomic.Uint64 // the latest term that a follower with Proven watches
+
 	mu      sync.Mutex
 	state   State
 	history history
@@ -111,6 +113,7 @@ func New(cfg Config) (*Elector, error) {
 	if cfg.DB != nil {
 		e.store = lease.New(cfg.DB, d, cfg.Name, cfg.TTL)
 		e.lock = lease.NewLock(e.store, e.sessionCheckInterval)
+		e.lock.OnLate = e.sessionIsLate
 	}
 	return e, nil
 }

@@ -23,6 +23,8 @@ type peerRequest struct {
 	Op   string `json:"op"`
 	Term uint64 `json:"term,omitempty"`
 	ID   string `json:"id,omitempty"`
+	// Proven, in a look, says that the sender uses Proven and waits for the session lock of Term.
+	Proven bool `json:"proven,omitempty"`
 }
 
 const (
@@ -46,6 +48,9 @@ func (e *Elector) handlePeerRequest(_ context.Context, _ string, payload []byte)
 		e.post(core.Nominated{Term: req.Term})
 		return []byte("yes"), nil
 	case "look":
+		if req.Proven && req.Term > e.provenTerm.Load() {
+			e.provenTerm.Store(req.Term)
+		}
 		e.post(core.RowChanged{})
 		return []byte("yes"), nil
 	case "dead":

@@ -47,7 +47,8 @@ type loop struct {
 	nominations sync.WaitGroup // Run waits for these before it cancels ctx
 	lock        *locker
 	duty        duty.Duty // watching the leader closely
-	// migrated and advised belong to the goroutine of the statement that is in flight.
+	// pollTimeout, migrated and advised belong to the goroutine of the statement that is in flight.
+	pollTimeout    lease.AdaptiveTimeout
 	migrated       bool
 	advised        bool
 	tagged         bool
@@ -162,6 +163,10 @@ func (l *loop) handle(ev core.Event) {
 }
 
 func (l *loop) step(ev core.Event) {
+	if _, taken := ev.(core.LockTaken); taken && l.lock.retiring {
+		return // The session of a replaced pool must not return to the row.
+	}
+
 	if l.advisory != nil {
 		l.advisory.SetTermFloor(uint64(time.Now().UnixMilli()))
 	}
@@ -247,8 +252,9 @@ func yields(m Membership) bool {
 	return ok && !s.Serving()
 }
 
-// pollTimeout bounds a read or a revocation of the lease. Both are safe to repeat.
-const pollTimeout = 2 * time.Second
+// usualPollTimeout bounds a read or a revocation of the lease, unless reads are slow and the TTL is
+// long. Both are safe to repeat.
+const usualPollTimeout = 2 * time.Second
 
 // migratingPollTimeout is longer, because another process may be applying the schema.
 const migratingPollTimeout = 15 * time.Second
@@ -258,9 +264,9 @@ func (l *loop) execute(a core.Action) {
 	e := l.e
 	switch a := a.(type) {
 	case core.Poll:
-		timeout := pollTimeout
+		timeout := l.pollTimeout.Next(usualPollTimeout, e.cfg.TTL/3)
 		if !l.migrated {
-			timeout = migratingPollTimeout
+			timeout = l.pollTimeout.Next(migratingPollTimeout, 2*e.cfg.TTL)
 		}
 		l.startStatement(timeout, func(ctx context.Context) core.Event { return l.poll(connbudget.Housekeeping(ctx)) })
 	case core.Acquire:
@@ -291,7 +297,7 @@ func (l *loop) execute(a core.Action) {
 			return core.ReleaseResult{Err: errorText(e.store.Release(ctx, a.Term, a.Holder, a.Mark))}
 		})
 	case core.Revoke:
-		l.startStatement(pollTimeout, func(ctx context.Context) core.Event {
+		l.startStatement(l.pollTimeout.Next(usualPollTimeout, e.cfg.TTL/3), func(ctx context.Context) core.Event {
 			done, err := e.store.Revoke(ctx, a.Row)
 			return core.RevokeResult{Done: done, Err: errorText(err)}
 		})
@@ -325,6 +331,8 @@ func (l *loop) startStatement(timeout time.Duration, fn func(ctx context.Context
 
 // poll reads the lease. It first creates the tables if they may be missing.
 func (l *loop) poll(ctx context.Context) core.Event {
+	defer l.pollTimeout.Record(time.Now())
+
 	e := l.e
 	if !l.migrated {
 		if err := applyMigrations(ctx, e.cfg.DB); err != nil {

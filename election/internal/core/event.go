@@ -59,8 +59,8 @@ type (
 	}
 	// LockLost reports that this process may have lost the lock.
 	LockLost struct{ Term uint64 }
-	// LockRetiring reports that this process wants to end the lock's session, because its
-	// connection pool was replaced. The session must first be removed from the row, or the
+	// LockRetiring reports that the lock's session may soon end, because its connection pool was
+	// replaced or it responds late. The session must first be removed from the row, or the
 	// followers would mistake its end for a crash.
 	LockRetiring struct{ Term uint64 }
 	// SessionEnded reports that the leader's lock was freed while this process waited for it.

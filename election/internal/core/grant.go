@@ -45,6 +45,9 @@ type sessionLock struct {
 	lost bool
 }
 
+// mayBeInRow reports whether the row names a session, or a renewal in flight may write one.
+func (l sessionLock) mayBeInRow() bool { return l.held != "" || l.inRow != "" }
+
 // retiring is the value of sessionLock.inRow from LockRetiring until the next accepted renewal.
 const retiring = "?"
 

@@ -122,12 +122,12 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 			g.renewBy(now.Mono)
 		}
 	case LockLost:
-		if g := m.grant; g.hasTerm(ev.Term) && (g.lock.held != "" || g.lock.inRow == retiring) {
+		if g := m.grant; g.hasTerm(ev.Term) && g.lock.mayBeInRow() {
 			g.lock.held, g.lock.lost = "", true
 			g.renewBy(now.Mono)
 		}
 	case LockRetiring:
-		if g := m.grant; g.hasTerm(ev.Term) {
+		if g := m.grant; g.hasTerm(ev.Term) && g.lock.mayBeInRow() {
 			g.lock.held, g.lock.inRow = "", retiring
 			g.renewBy(now.Mono)
 		}

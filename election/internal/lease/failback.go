@@ -50,6 +50,12 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 		return false, nil
 	}
 
+	// Over a slow link, a short call would always end within these statements if it could cancel them.
+	usual := c.Timeout(baseTTL)
+	ctx, cancel := interruptible(context.WithoutCancel(ctx), usual, c.tenureTimeout.Next(usual, c.TTL), ctx.Done())
+	defer cancel()
+	defer c.tenureTimeout.Record(time.Now())
+
 	current, err := c.readTenure(ctx, o)
 	if err != nil {
 		return false, fmt.Errorf("check for a failback: %w", err)
@@ -86,10 +92,6 @@ func (c *Contender) GiveUp() {
 
 // readTenure returns a tenure that begins now, on the server of o.
 func (s *Store) readTenure(ctx context.Context, o observation) (tenure, error) {
-	// Over a slow link, a short call would otherwise always end within these statements.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(baseTTL))
-	defer cancel()
-
 	return withConn(ctx, s.pin, func(c *connbudget.Conn) (tenure, error) {
 		replication, uptime, err := replicationStatus(ctx, c)
 		if err != nil {

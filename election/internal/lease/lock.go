@@ -24,6 +24,8 @@ type Lock struct {
 	Store *Store
 	// CheckInterval returns the time until the holder next tests its session.
 	CheckInterval func() time.Duration
+	// OnLate, if not nil, is called on another goroutine when such a test is late. See Hold.
+	OnLate func(term uint64)
 
 	pin Pin
 }
@@ -43,7 +45,7 @@ func (l *Lock) Close() { l.pin.Discard() }
 // through a transaction pooler. A session lock would then pass to other clients.
 var ErrPooler = errors.New("a transaction pooler is between this process and the database: no session locks")
 
-// lockSetupTimeout bounds connecting and taking a lock that is free.
+// lockSetupTimeout bounds connecting and taking a lock that is free, unless the TTL is longer.
 const lockSetupTimeout = 5 * time.Second
 
 var (
@@ -114,7 +116,7 @@ func (l *Lock) session(ctx context.Context, c *connbudget.Conn) (string, error) 
 // misses a pooler, the later checks in checkSession and wait can still detect it.
 func (l *Lock) dedicatedSession(ctx context.Context, c *connbudget.Conn) (string, error) {
 	first := ""
-	leaseCtx, cancel := context.WithTimeout(ctx, l.Store.Timeout(2*time.Second))
+	leaseCtx, cancel := context.WithTimeout(ctx, l.Store.Timeout(max(2*time.Second, 2*l.Store.TTL/3)))
 	defer cancel()
 	for range 3 {
 		lockSession, err := l.session(ctx, c)
@@ -145,10 +147,13 @@ func queryBool(ctx context.Context, c *connbudget.Conn, query string, args ...an
 // onTaken with the session's name once it holds the lock, and onPoolReplaced when the DB's
 // generation changes. It keeps the old pool's session even then, because the followers would take
 // its end for the leader's death.
+//
+// For the same reason it keeps a session that responds late, for up to a TTL. It calls OnLate then,
+// and onTaken again once the responses have been prompt for a sixth of the TTL.
 func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session string), onPoolReplaced func()) error {
 	defer l.pin.Discard()
 	gen := connbudget.Generation(l.Store.DB)
-	short, cancel := context.WithTimeout(ctx, l.Store.Timeout(lockSetupTimeout))
+	short, cancel := context.WithTimeout(ctx, l.Store.Timeout(max(lockSetupTimeout, l.Store.TTL)))
 	defer cancel()
 	session, err := withConn(short, &l.pin, func(c *connbudget.Conn) (string, error) {
 		ctx := short
@@ -172,6 +177,8 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 	l.pin.setKeepOldPool(true)
 	defer l.pin.setKeepOldPool(false)
 	onTaken(session)
+
+	var lateAt time.Time // zero unless OnLate was called after onTaken
 	for checked := time.Now(); ; {
 		if backoff.Sleep(ctx, l.CheckInterval()-time.Since(checked)) != nil {
 			return ctx.Err()
@@ -181,16 +188,43 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 			gen = now
 			onPoolReplaced()
 		}
-		if err := l.checkSession(ctx, session); err != nil {
+
+		late, err := l.watchCheck(ctx, term, session)
+		switch {
+		case err != nil:
 			return err
+		case late:
+			lateAt = time.Now()
+		case !lateAt.IsZero() && time.Since(lateAt) >= l.Store.TTL/6:
+			lateAt = time.Time{}
+			onTaken(session)
 		}
 	}
 }
 
-// checkSession verifies that the connection is alive and still served by session. It returns within
-// 300 ms, which is well within holderReportTime.
+// lateAfter is when a test of the session is late. It is well within holderReportTime.
+const lateAfter = 300 * time.Millisecond
+
+// watchCheck calls checkSession, and meanwhile OnLate if that is late.
+func (l *Lock) watchCheck(ctx context.Context, term uint64, session string) (late bool, err error) {
+	reported := make(chan struct{})
+	timer := time.AfterFunc(l.Store.Timeout(lateAfter), func() {
+		defer close(reported)
+		if l.OnLate != nil {
+			l.OnLate(term)
+		}
+	})
+
+	err = l.checkSession(ctx, session)
+	if late = !timer.Stop(); late {
+		<-reported
+	}
+	return late, err
+}
+
+// checkSession verifies that the connection is alive and still served by session.
 func (l *Lock) checkSession(ctx context.Context, session string) error {
-	ctx, cancel := context.WithTimeout(ctx, l.Store.Timeout(300*time.Millisecond))
+	ctx, cancel := context.WithTimeout(ctx, l.Store.Timeout(l.Store.TTL))
 	defer cancel()
 	now, err := withConn(ctx, &l.pin, func(c *connbudget.Conn) (string, error) { return l.session(ctx, c) })
 	if err == nil && now != session && core.SessionServer(now) == core.SessionServer(session) {

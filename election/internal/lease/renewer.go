@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -39,8 +40,9 @@ type renewer struct {
 	wg   sync.WaitGroup
 
 	// Only the goroutine uses these.
-	failing   bool // the last renewal failed
-	batchSize int  // maxBatch, or 1 if the server lacks the syntax for batches
+	failing   bool            // the last renewal failed
+	batchSize int             // maxBatch, or 1 if the server lacks the syntax for batches
+	timeout   AdaptiveTimeout // of renewals
 
 	mu       sync.Mutex
 	running  bool
@@ -79,8 +81,8 @@ func (w *renewer) add(r *renewal) {
 	w.renewals[r.Grant] = r
 	if !w.running || r.due.Before(w.nextDue) {
 		w.nextDue = r.due
-		w.wakeLocked()
 	}
+	w.wakeLocked()
 }
 
 func (w *renewer) remove(g *Grant) {
@@ -205,8 +207,6 @@ func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) 
 		others--
 	}
 	w.mu.Unlock()
-	ctx, cancel := statementContext(ctx, grants)
-	defer cancel()
 	single := others == 0 || w.batchSize == 1
 	if single { // A wait for this row must not hold back the mutexes that are acquired later.
 		ctx = connbudget.WithTask(ctx, first.Store.Name)
@@ -229,7 +229,14 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	for i, r := range batch {
 		grants[i], sent[i] = r.Grant, r.clock()
 	}
-	results, err := w.write(first.ctx, grants, (*Store).renewAll)
+
+	// A renewal that takes longer than usual gives way to a new grant or a release.
+	ctx, usual := statementBounds(first.ctx, grants)
+	ctx, cancel := interruptible(ctx, usual, w.renewalTimeout(usual), w.wake)
+	defer cancel()
+	results, err := w.write(ctx, grants, (*Store).renewAll)
+	w.timeout.Record(began)
+
 	wasFailing := w.failing
 	if w.failing = err != nil; w.failing && !wasFailing {
 		if context.Cause(first.ctx) != context.Canceled {
@@ -253,6 +260,21 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	}
 }
 
+// renewalTimeout lets a slow renewal take a third of the shortest TTL among the mutexes that are held.
+func (w *renewer) renewalTimeout(usual time.Duration) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.releases) > 0 || len(w.renewals) == 0 {
+		return usual
+	}
+
+	shortest := time.Duration(math.MaxInt64)
+	for g := range w.renewals {
+		shortest = min(shortest, g.Store.TTL)
+	}
+	return w.timeout.Next(usual, shortest/3)
+}
+
 func (w *renewer) releaseBatch(batch []*release) {
 	if len(batch) == 0 {
 		return
@@ -261,7 +283,10 @@ func (w *renewer) releaseBatch(batch []*release) {
 	for i, r := range batch {
 		grants[i] = r.Grant
 	}
-	results, err := w.write(first.ctx, grants, (*Store).releaseAll)
+
+	ctx, cancel := context.WithTimeout(statementBounds(first.ctx, grants))
+	defer cancel()
+	results, err := w.write(ctx, grants, (*Store).releaseAll)
 	for i, r := range batch {
 		if err == nil && results[i] == skipped {
 			r.done <- errRowLocked
@@ -271,9 +296,9 @@ func (w *renewer) releaseBatch(batch []*release) {
 	}
 }
 
-// statementContext bounds the statements for a batch. ctx belongs to the first grant. It cancels
-// them only if that affects no other grant and closes no reserved connection.
-func statementContext(ctx context.Context, grants []*Grant) (context.Context, context.CancelFunc) {
+// statementBounds returns the context and the usual timeout for a batch. ctx belongs to the first
+// grant. It cancels the batch only if that affects no other grant and closes no reserved connection.
+func statementBounds(ctx context.Context, grants []*Grant) (context.Context, time.Duration) {
 	reserved, timeout := grants[0].shared != nil, baseTTL
 	if reserved || len(grants) > 1 {
 		ctx = context.WithoutCancel(ctx)
@@ -283,5 +308,5 @@ func statementContext(ctx context.Context, grants []*Grant) (context.Context, co
 			timeout = min(timeout, max(g.Store.TTL/3, time.Second))
 		}
 	}
-	return context.WithTimeout(connbudget.Housekeeping(ctx), grants[0].Store.Timeout(timeout))
+	return connbudget.Housekeeping(ctx), grants[0].Store.Timeout(timeout)
 }

@@ -1,0 +1,198 @@
+package election_test
+
+import (
+	"context"
+	"database/sql"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// A slowDB imitates a busy database or process: each use of a connection begins with a delay.
+type slowDB struct {
+	*sqlx.DB
+	delay atomic.Int64
+}
+
+func (db *slowDB) setDelay(d time.Duration) { db.delay.Store(int64(d)) }
+
+func (db *slowDB) Conn(ctx context.Context) (*sql.Conn, error) {
+	if err := backoff.Sleep(ctx, time.Duration(db.delay.Load())); err != nil {
+		return nil, err
+	}
+	return db.DB.Conn(ctx)
+}
+
+func mustLock(t *testing.T, db election.DB, name string, ttl time.Duration) *election.Lock {
+	m, err := election.NewMutexWithOptions(db, name, &election.MutexOptions{TTL: ttl})
+	require.NoError(t, err)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	lock, err := m.Lock(ctx)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = lock.Unlock(ctx) })
+	return lock
+}
+
+// leadContextOf runs Lead until the test ends, and returns the context of its first call.
+func leadContextOf(t *testing.T, n *node) context.Context {
+	var first atomic.Pointer[context.Context]
+	go n.Lead(t.Context(), func(ctx context.Context, _ uint64) error {
+		first.CompareAndSwap(nil, &ctx)
+		<-ctx.Done()
+		return nil
+	})
+
+	timing.Eventually(t, func() bool { return first.Load() != nil }, "Lead runs")
+	return *first.Load()
+}
+
+// A late response never costs the term. It interrupts Lead only if a successor might not wait.
+func TestLeaderOutlastsALateResponse(t *testing.T) {
+	onEngines(t, func(t *testing.T, e engine) {
+		for name, early := range map[string][2]election.EarlyLead{
+			"quiet":           {election.Quiet, election.Quiet},
+			"proven":          {election.Proven, election.Proven},
+			"proven follower": {election.Quiet, election.Proven},
+		} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				lateResponse(t, e, early[0], early[1])
+			})
+		}
+	})
+}
+
+func lateResponse(t *testing.T, e engine, leader, follower election.EarlyLead) {
+	dsn := e.database(t)
+	proxy, proxied := startProxy(t, listenLoopback(t), dsn)
+	c := electiontest.New()
+	join := func(id, dsn string, early election.EarlyLead) *node {
+		return start(t, c, id, openPostgres(t, e.driver, dsn), func(cfg *election.Config) {
+			cfg.TTL = 15 * time.Second
+			cfg.EarlyLead = early
+		})
+	}
+
+	a := join("a", proxied, leader)
+	work := leadContextOf(t, a)
+	term := a.State().Term
+	b := join("b", dsn, follower)
+	watched := func() bool { return e.waiters(t, b.db) == 1 }
+	named := func() (yes bool) {
+		require.NoError(t, b.db.Get(&yes, `SELECT lock_session<>'' FROM nines_lease_beats`))
+		return yes
+	}
+	timing.Eventually(t, func() bool { return watched() && named() }, "b waits for the lock")
+
+	proxy.Cut()
+	if follower == election.Proven {
+		timing.Eventually(t, func() bool { return work.Err() != nil }, "Lead is suspended")
+	}
+	time.Sleep(1500 * time.Millisecond) // A leader that was alone tests its session only once a second.
+	proxy.Heal()
+
+	renewals := a.Stats().Renewals
+	timing.Eventually(t, func() bool { return a.Stats().Renewals > renewals+1 || b.Stats().Revokes > 0 })
+	require.Zero(t, b.Stats().Revokes)
+	timing.Eventually(t, func() bool { return a.IsLeader() && named() && watched() }, "b watches a again")
+	require.Equal(t, term, a.State().Term)
+	if follower == election.Quiet {
+		require.NoError(t, work.Err())
+	}
+}
+
+func TestLongTTLElectsOnASlowDatabase(t *testing.T) {
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		db := &slowDB{DB: open()}
+		long := func(cfg *election.Config) {
+			cfg.DB = db
+			cfg.TTL = 30 * time.Second
+		}
+		a := start(t, c, "a", nil, long)
+		work := leadContextOf(t, a)
+		b := start(t, c, "b", nil, long)
+		time.Sleep(time.Second)
+
+		db.setDelay(5 * time.Second)
+		time.Sleep(2 * time.Minute)
+		require.NoError(t, work.Err())
+		require.Equal(t, "a", b.State().LeaderID)
+
+		a.stop()
+		time.Sleep(time.Minute)
+		require.True(t, b.IsLeader())
+	})
+}
+
+func TestLongTTLKeepsAMutexOnASlowDatabase(t *testing.T) {
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		const ttl = 30 * time.Second
+		db := &slowDB{DB: open()}
+		before := mustLock(t, db, "before", ttl)
+
+		db.setDelay(5 * time.Second)
+		time.Sleep(2 * ttl)
+		require.NoError(t, before.Context().Err())
+
+		during := mustLock(t, db, "during", ttl)
+		time.Sleep(2 * ttl)
+		require.NoError(t, before.Context().Err())
+		require.NoError(t, during.Context().Err())
+
+		db.setDelay(time.Hour)
+		time.Sleep(validity(ttl))
+		require.ErrorIs(t, context.Cause(during.Context()), election.ErrDeposed)
+	})
+}
+
+func TestHangingRenewalOfALongTTLDelaysNoOtherCall(t *testing.T) {
+	for name, call := range map[string]func(*testing.T, *slowDB, *election.Lock){
+		"unlock": func(t *testing.T, _ *slowDB, long *election.Lock) {
+			require.NoError(t, long.Unlock(t.Context()))
+		},
+		"short TTL": func(t *testing.T, db *slowDB, _ *election.Lock) {
+			short := mustLock(t, db, "short", 3*time.Second)
+			time.Sleep(time.Minute)
+			require.NoError(t, short.Context().Err())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+				db := &slowDB{DB: open()}
+				long := mustLock(t, db, "long", 5*time.Minute)
+
+				db.setDelay(time.Hour)
+				time.Sleep(time.Minute)
+				db.setDelay(0)
+				call(t, db, long)
+			})
+		})
+	}
+}
+
+func TestFencedTransactionMayIdleForTheTTL(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	db := openPostgres(t, driver, dsn)
+	lock := mustLock(t, db, "x", 45*time.Second)
+
+	tx := db.MustBegin()
+	defer tx.Rollback()
+	require.NoError(t, lock.Fence(t.Context(), tx))
+
+	var timeout string
+	require.NoError(t, tx.Get(&timeout, `SHOW idle_in_transaction_session_timeout`))
+	require.Equal(t, "45s", timeout)
+}

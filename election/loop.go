@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/duty"
 	"github.com/nines-go/nines/internal/serving"
 )
@@ -209,7 +210,7 @@ func (l *loop) view() core.View {
 		case m.Tag(id, tagCandidate) == "no" || id == v.Me && (l.stopping || yields(m)):
 		case fate == "draining" || id == v.Me && l.e.draining.Load():
 			draining = append(draining, i)
-		case m.Tag(id, tagPaused) != "":
+		case m.Tag(id, tagPaused) != "" && !l.outlastsPause(id):
 			paused = append(paused, i)
 		default:
 			x.Eligible = true
@@ -244,6 +245,17 @@ func (l *loop) view() core.View {
 		}
 	}
 	return v
+}
+
+// outlastsPause reports whether member id is this process, and keeps its lease although the cluster
+// has found it paused. The cluster's threshold knows neither of a long TTL nor of a peak, in which a
+// handover would only restart the leader's work on another busy node.
+func (l *loop) outlastsPause(id string) bool {
+	holdsLease := id == l.e.cfg.Members.ID() && l.advisory == nil && l.status.HeldTerm != 0
+	if !holdsLease {
+		return false
+	}
+	return l.e.cfg.TTL > defaultTTL || cpulag.Delay() >= cpulag.Noticeable
 }
 
 // yields reports whether this node is on the side of a partition that does not serve.
@@ -319,10 +331,11 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// startStatement runs fn in a new goroutine and posts its result to the loop.
+// startStatement runs fn in a new goroutine and posts its result to the loop. The timeout only
+// replaces a connection that hangs; the lease expires on time whatever is in flight.
 func (l *loop) startStatement(timeout time.Duration, fn func(ctx context.Context) core.Event) {
 	l.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(l.ctx, max(timeout, l.e.timeouts.least))
+		ctx, cancel := cpulag.WithTimeout(l.ctx, max(timeout, l.e.timeouts.least))
 		defer cancel()
 		ev := fn(ctx)
 		l.e.post(ev)

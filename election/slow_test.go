@@ -112,6 +112,23 @@ func lateResponse(t *testing.T, e engine, leader, follower election.EarlyLead) {
 	}
 }
 
+func TestLongTTLOutlastsAPause(t *testing.T) {
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		long := func(cfg *election.Config) { cfg.TTL = 15 * time.Second }
+		a := start(t, c, "a", open(), long)
+		work := leadContextOf(t, a)
+		b := start(t, c, "b", open(), long)
+
+		require.NoError(t, a.m.SetTag("nines.paused", "2s"))
+		time.Sleep(time.Minute)
+		require.NoError(t, work.Err())
+
+		c.SetFate("a", "draining")
+		timing.Eventually(t, b.IsLeader, "b leads")
+	})
+}
+
 func TestLongTTLElectsOnASlowDatabase(t *testing.T) {
 	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
 		c := electiontest.New()

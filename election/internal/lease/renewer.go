@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 const (
@@ -308,5 +309,7 @@ func statementBounds(ctx context.Context, grants []*Grant) (context.Context, tim
 			timeout = min(timeout, max(g.Store.TTL/3, time.Second))
 		}
 	}
+
+	timeout += cpulag.Allowance(cpulag.Delay())
 	return connbudget.Housekeeping(ctx), grants[0].Store.Timeout(timeout)
 }

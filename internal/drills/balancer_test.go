@@ -26,7 +26,7 @@ func (r *rig) startBalancer() (addr string) {
 	require.NoError(r.t, err)
 	defer log.Close()
 
-	addr = fmt.Sprint("127.0.0.1:", lab.FreePort(r.t))
+	addr = r.freeAddr()
 	cmd := exec.CommandContext(r.t.Context(), program, "-db", "-n", "500", "-f", "haproxy.cfg")
 	cmd.Dir = lab.Dir(r.t)
 	cmd.Stderr = log

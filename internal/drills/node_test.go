@@ -3,10 +3,12 @@ package drills
 import (
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -27,6 +29,7 @@ type programConfig struct {
 
 	Driver, Pool              string
 	DSN, ReaderDSN            string
+	BackgroundDSN             string
 	Replicas                  []string
 	MayHang                   bool // the driver will not return from some connections
 	MovingSource              bool // the command "move source" applies
@@ -40,6 +43,7 @@ type programConfig struct {
 	Bursts   bool          // call all parts at the same moment
 	Timeout  time.Duration // of a call; 0 for none
 	Peaks    bool          // serve logins and batches
+	Idle     bool          // make no calls, and serve no shared queue
 }
 
 // A node is the place of one process, which events may replace.
@@ -49,6 +53,7 @@ type node struct {
 	name              string
 	addr, clusterAddr string
 	link              *faultnet.Proxy // its path to the database; nil with SQLite
+	backgroundLink    *faultnet.Proxy // nil if both pools use link
 }
 
 type process struct {
@@ -61,10 +66,10 @@ type process struct {
 func (r *rig) newNode(name string) *node {
 	n := &node{rig: r, name: name}
 	if slices.Contains(webNames, name) {
-		n.addr = fmt.Sprint("127.0.0.1:", lab.FreePort(r.t))
+		n.addr = r.freeAddr()
 	}
 	if r.setup.tcp {
-		n.clusterAddr = fmt.Sprint("127.0.0.1:", lab.FreePort(r.t))
+		n.clusterAddr = r.freeAddr()
 	}
 	if r.db.isSQLite() {
 		return n
@@ -73,22 +78,43 @@ func (r *rig) newNode(name string) *node {
 	if len(r.db.poolers) > 0 {
 		target = r.db.poolers[0].Addr()
 	}
-	var err error
-	n.link, err = faultnet.ListenProxy(target)
-	require.NoError(r.t, err)
-	r.t.Cleanup(n.link.Close)
+	n.link = r.listen(r.freeAddr(), target)
+	if r.separatePaths {
+		n.backgroundLink = r.listen(r.freeAddr(), target)
+	}
 	return n
+}
+
+func (r *rig) freeAddr() string { return fmt.Sprint("127.0.0.1:", lab.FreePort(r.t)) }
+
+// listen starts a proxy at addr.
+func (r *rig) listen(addr, target string) *faultnet.Proxy {
+	listener, err := net.Listen("tcp", addr)
+	require.NoError(r.t, err)
+
+	proxy := faultnet.NewProxy(listener, target)
+	r.t.Cleanup(proxy.Close)
+	return proxy
 }
 
 func (n *node) config() programConfig {
 	cfg, db := n.rig.config, n.rig.db
 	cfg.Name, cfg.Addr, cfg.ClusterAddr = n.name, n.addr, n.clusterAddr
+	cfg.Idle = n.name == idleWorker
+
 	cfg.DSN, cfg.ReaderDSN = db.file, db.readerSource()
 	if n.link != nil {
 		cfg.DSN = n.rig.source(n.link.Addr())
 	}
+	cfg.BackgroundDSN = cfg.DSN
+	if n.backgroundLink != nil {
+		cfg.BackgroundDSN = n.rig.source(n.backgroundLink.Addr())
+	}
 	if n.rig.setup.replica {
 		cfg.Replicas = []string{n.rig.source(db.Addr(1))}
+		if len(db.poolers) > 0 {
+			cfg.Replicas[0] = strings.Replace(cfg.DSN, "/app0?", "/app1?", 1)
+		}
 	}
 
 	if n.rig.setup.twoPools && isAtLeast(n.rig.t, n.rig.version, firstWithBackgroundPool) {
@@ -199,5 +225,8 @@ func (n *node) tryToBegin(op string, args ...string) (finish func(), err error) 
 	if slices.Contains(laws.Statements, op) {
 		r.longWork = append(r.longWork, laws.Record{Node: n.name, Op: op, Start: since})
 	}
-	return func() { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) }, nil // It may be dead.
+	return func() { p.finish(op) }, nil
 }
+
+// finish lets a piece of long work finish, unless the process is dead.
+func (p *process) finish(op string) { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) }

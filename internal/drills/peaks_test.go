@@ -193,5 +193,5 @@ func publishFlood(r *rig, hold func()) {
 	}
 	end()
 
-	r.promise(5*time.Second, "the peak's end", brief, "publish")
+	r.promise(5*time.Second, "the peak's end", "", "publish")
 }

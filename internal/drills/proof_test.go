@@ -53,6 +53,11 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.5", "busy-node-loses-jobs", "pgx/waking-jobs", `^guest: .* healthy job .* (is gone|is stale)`},
 	{"0.1.5", "slow-response-ends-lead", "pgx/busy-database", `^back: .* leader began anew`},
 	{"0.1.5", "late-publishes-pile-up", "pgx/publish-flood", `^guest: .* heap has grown`},
+	{"0.1.5", "writes-stay-on-old-master", "mysql/demotion", `^back: .* calls of queries failed .* read-only`},
+	{"0.1.5", "node-without-pool-leads", "pgx/refused-pool", `^back: .* calls of leader failed .* to a peer`},
+	{"0.1.5", "worker-keeps-silent-pool", "pq/silent-worker", `^guest: .* burst on idler`},
+	{"0.1.5", "pooled-master-stays-lost", "pooled-pgx/lost-master", `^back: .* (queries|reads) on`},
+	{"0.1.5", "pooled-replica-stays-lost", "pooled-pgx/lost-replica", `^honest: .* has not passed again: .* replica`},
 }
 
 // reachedMark is what a planted fault writes to its node's log.

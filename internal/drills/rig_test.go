@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -39,9 +40,12 @@ type rig struct {
 	version string        // of the next process that starts
 	config  programConfig // what all nodes have in common
 
+	separatePaths bool // each pool of a node has its own path to the database
+
 	db       *database
 	disk     *lab.Disk
 	redis    *lab.RedisServer
+	relay    *faultnet.Proxy // between the pooler and a server; see relayServer
 	nodes    []*node
 	longWork []laws.Record // that has begun
 
@@ -265,15 +269,16 @@ func (r *rig) outage(name string, ends ...string) (end func()) {
 }
 
 // promise waits for a grace period after a moment, which is now. It then lets the program run for
-// some time, in which no call of the given operations may fail.
-func (r *rig) promise(grace time.Duration, moment string, length time.Duration, ops ...string) {
+// some time, in which no call of the given operations may fail, or run on the excluded node.
+func (r *rig) promise(grace time.Duration, moment, excluded string, ops ...string) {
+	const length = 6 * time.Second // includes several calls of each part
 	from := r.now() + grace
 	since := fmt.Sprintf("%.0f s after %s", grace.Seconds(), moment)
 	r.wait(grace + length)
 
 	r.update(func(h *laws.History) {
 		for _, op := range ops {
-			h.Promises = append(h.Promises, laws.Promise{Op: op, From: from, To: from + length, Since: since})
+			h.Promises = append(h.Promises, laws.Promise{Op: op, Without: excluded, From: from, To: from + length, Since: since})
 		}
 	})
 }

@@ -65,18 +65,24 @@ func switchover(r *rig, _ func()) {
 
 // promoteStandby replaces the primary, from which all nodes must be cut off.
 func (r *rig) promoteStandby() {
-	standby := r.db.Len() - 1
-	if r.setup.replica {
-		r.db.PromoteWith(standby, 1)
-	} else {
-		r.db.Replayed()
-		r.db.Promote(standby)
-	}
-	r.db.Kill(0)
-	r.db.administer(standby)
+	addr := r.db.replacePrimary()
 	for _, n := range r.nodes {
-		n.link.SetTarget(r.db.Addr(standby))
+		n.link.SetTarget(addr)
 	}
+}
+
+// replacePrimary promotes the last standby, kills the primary, and returns the new one's address.
+func (d *database) replacePrimary() (addr string) {
+	standby := d.Len() - 1
+	if d.setup.replica {
+		d.PromoteWith(standby, 1)
+	} else {
+		d.Replayed()
+		d.Promote(standby)
+	}
+	d.Kill(0)
+	d.administer(standby)
+	return d.Addr(standby)
 }
 
 func expectLostHost(r *rig) {

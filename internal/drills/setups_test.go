@@ -50,7 +50,7 @@ var setups = []setup{
 		events: "alter rotation lost-host full-pool restart full-pool+stall-4s",
 	},
 	{name: "one-pool-pq", server: "postgres", driver: "postgres", events: "alter silence full-pool+stall-4s"},
-	{name: "one-pool-mysql", server: "mysql", driver: "mysql", events: "dump alter full-pool+stall-4s"},
+	{name: "one-pool-mysql", server: "mysql", driver: "mysql", events: "dump alter demotion full-pool+stall-4s"},
 	{name: "traced", server: "postgres", driver: "postgres", pool: "traced", events: "killed-sessions silence stall-20s"},
 	{
 		name: "router-replica", server: "postgres", driver: "pgx", pool: "router", replica: true,
@@ -67,6 +67,14 @@ var setups = []setup{
 	{
 		name: "two-pgbouncers", server: "postgres", driver: "pgx", pool: "router", poolers: 2,
 		events: "silence full-pooler paused-pooler stall-4s",
+	},
+	{
+		name: "pooled-pgx", server: "postgres", driver: "pgx", pool: "router", twoPools: true, replica: true, poolers: 1,
+		events: "lost-master lost-replica",
+	},
+	{
+		name: "pooled-pq", server: "postgres", driver: "postgres", pool: "router", twoPools: true, replica: true, poolers: 1,
+		events: "lost-master lost-replica",
 	},
 	{name: "mariadb", server: "mariadb", driver: "mysql", events: "dump restore alter idle-timeout switchover cut-in-fence"},
 	{name: "sqlite", server: "sqlite", driver: "sqlite", events: "read-lock export kill"},

@@ -2,7 +2,11 @@ package lab
 
 import (
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/nines-go/nines/internal/engine"
 )
 
 // PgBouncerWith is like PgBouncer with a setting that overrides its own, such as
@@ -28,4 +32,25 @@ func PgBouncerWith(t testing.TB, c *PostgresCluster, setting string) *Bouncer {
 		t.Fatalf("lab: start PgBouncer: %v", err)
 	}
 	return b
+}
+
+// Reload replaces a piece of the pooler's configuration, and has the running pooler read it again.
+func (b *Bouncer) Reload(t testing.TB, old, replacement string) {
+	t.Helper()
+	file := filepath.Join(b.dir, "pgbouncer.ini")
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatalf("lab: %v", err)
+	}
+
+	before, after, found := strings.Cut(string(text), old)
+	if !found {
+		t.Fatalf("lab: the configuration of PgBouncer lacks %q", old)
+	}
+	if err := os.WriteFile(file, []byte(before+replacement+after), 0o600); err != nil {
+		t.Fatalf("lab: %v", err)
+	}
+
+	console := engine.Admin{Driver: "postgres", DSN: b.DSN(0) + " dbname=pgbouncer"}
+	mustExec(t, 0, console, "RELOAD")
 }

@@ -11,7 +11,7 @@ var (
 	// the program's own timeout.
 	Statements = []string{
 		"queries", "reads", "order", "commit", "transaction", "statement", "long commit", "download", "export", "bulk", "audit",
-		"login", "flood hub",
+		"login", "flood hub", "burst",
 	}
 	// Calls run statements for the application. They may also give up while a fault blocks them.
 	Calls = []string{"values", "limits", "reopened", "files", "old file", "enqueue", "trylock"}

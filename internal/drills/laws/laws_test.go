@@ -204,6 +204,7 @@ func TestLaws(t *testing.T) {
 
 		"promise kept":        {"", steps{promise, ends("queries"), change("queries", 30*s, 34*s, fail)}},
 		"promise broken":      {"back.*2 of 12 calls", steps{promise, ends("queries"), change("queries", 30*s, 35*s, fail)}},
+		"work is not left":    {"back.*on a: .* peer", steps{promise, func(h *History) { h.Promises[0].Without = "a" }}},
 		"promised calls hang": {"back.*no call", steps{promise, change("queries", 35*s, 40*s, drop)}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,6 +6,7 @@ import "time"
 // still allow for a fault. It stands for a guarantee that is stricter than Bound.
 type Promise struct {
 	Op       string
+	Without  string        // a node that must leave the operation to its peers; may be empty
 	From, To time.Duration // in which the calls begin
 	Since    string        // describes From
 }
@@ -19,6 +20,9 @@ func (h *History) judgePromises(violate report) {
 				continue
 			}
 			calls++
+			if r.Node == p.Without {
+				r.Err = "it should have left that to a peer"
+			}
 			if failed(r) {
 				failures = append(failures, r)
 			}

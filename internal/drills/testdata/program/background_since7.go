@@ -12,11 +12,11 @@ func (p *program) useBackgroundPool(ctx context.Context, opts *ha.Options) {
 	switch {
 	case p.BackgroundConns == 0:
 	case p.Pool == "router":
-		router := p.openRouter(ctx, p.BackgroundConns, nil)
+		router := p.openRouter(ctx, p.BackgroundDSN, p.BackgroundConns, nil)
 		opts.BackgroundDB = router.Master().DB()
 		p.backgroundStats = masterStats(router)
 	default:
-		opts.BackgroundDB = pools[p.Pool](p, ctx, p.BackgroundConns)
+		opts.BackgroundDB = pools[p.Pool](p, ctx, p.BackgroundDSN, p.BackgroundConns)
 		p.backgroundStats = opts.BackgroundDB.Stats
 	}
 }

@@ -46,6 +46,7 @@ var works = map[string]func(*program, context.Context, run) error{
 	"set reminders":    (*program).setReminders,
 	"move source":      (*program).moveSource,
 	"lose service":     (*program).loseService,
+	"use pool":         (*program).usePool,
 	"batch":            (*program).enqueueBatch,
 	"flood hub":        (*program).floodHub,
 }

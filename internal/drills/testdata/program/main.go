@@ -32,13 +32,14 @@ import (
 type config struct {
 	Name, Addr, ClusterAddr, Redis        string
 	Driver, Pool, DSN, ReaderDSN          string
+	BackgroundDSN                         string
 	Replicas                              []string
 	Pooler, Listener, MovingSource        bool
 	BusyConns                             int64
 	MaxConns, BackgroundConns             int
 	Epoch                                 time.Time
 	Interval, Timeout, Lifetime, IdleTime time.Duration
-	Bursts, MayHang, Peaks                bool
+	Bursts, MayHang, Peaks, Idle          bool
 }
 
 type program struct {
@@ -96,6 +97,9 @@ func main() {
 	check(p.app.Migrate(ctx, p.migrate))
 	for _, add := range parts {
 		add(p, ctx)
+	}
+	if p.Idle {
+		p.loops = nil
 	}
 	check(p.app.Add(func(context.Context) error {
 		go p.obey(ctx, commands)

@@ -11,8 +11,8 @@ import (
 
 func init() { pools["pgxpool"] = (*program).openPgxpool }
 
-func (p *program) openPgxpool(ctx context.Context, size int) *sql.DB {
-	cfg := must(pgxpool.ParseConfig(p.DSN))
+func (p *program) openPgxpool(ctx context.Context, source string, size int) *sql.DB {
+	cfg := must(pgxpool.ParseConfig(source))
 	cfg.MaxConns = int32(size)
 	cfg.MaxConnLifetime = cmp.Or(p.Lifetime, cfg.MaxConnLifetime)
 	pool := must(pgxpool.NewWithConfig(ctx, cfg))

@@ -16,12 +16,12 @@ import (
 const clusterName = "drills"
 
 // pools has a function for each kind of pool but the router.
-var pools = map[string]func(p *program, ctx context.Context, size int) *sql.DB{"": (*program).openPlain}
+var pools = map[string]func(p *program, ctx context.Context, source string, size int) *sql.DB{"": (*program).openPlain}
 
 // open opens the application's pool and the App.
 func (p *program) open(ctx context.Context, opts *ha.Options) {
 	if p.Pool == "router" {
-		router := p.openRouter(ctx, p.MaxConns, p.Replicas)
+		router := p.openRouter(ctx, p.DSN, p.MaxConns, p.Replicas)
 		p.db = router.DB()
 		p.pool = router.Master().DB()
 		p.stats = masterStats(router)
@@ -29,7 +29,7 @@ func (p *program) open(ctx context.Context, opts *ha.Options) {
 		return
 	}
 
-	p.pool = pools[p.Pool](p, ctx, p.MaxConns)
+	p.pool = pools[p.Pool](p, ctx, p.DSN, p.MaxConns)
 	p.db = p.pool
 	if p.stats == nil {
 		p.stats = p.pool.Stats
@@ -37,11 +37,11 @@ func (p *program) open(ctx context.Context, opts *ha.Options) {
 	p.app = must(ha.Open(ctx, p.pool, clusterName, opts))
 }
 
-func (p *program) openPlain(_ context.Context, size int) *sql.DB {
+func (p *program) openPlain(_ context.Context, source string, size int) *sql.DB {
 	if p.MovingSource {
 		return p.limit(sql.OpenDB(p.connector()), size)
 	}
-	return p.limit(must(sql.Open(p.Driver, p.DSN)), size)
+	return p.limit(must(sql.Open(p.Driver, source)), size)
 }
 
 func (p *program) limit(pool *sql.DB, size int) *sql.DB {
@@ -52,9 +52,9 @@ func (p *program) limit(pool *sql.DB, size int) *sql.DB {
 	return pool
 }
 
-func (p *program) openRouter(ctx context.Context, size int, replicas []string) *dbrouter.Router {
+func (p *program) openRouter(ctx context.Context, source string, size int, replicas []string) *dbrouter.Router {
 	cfg := dbrouter.Config{
-		DriverName: p.Driver, DataSource: p.DSN, DataSourceReplicas: replicas, Pooler: p.Pooler,
+		DriverName: p.Driver, DataSource: source, DataSourceReplicas: replicas, Pooler: p.Pooler,
 		MaxOpenConns: size, ConnMaxLifetime: p.Lifetime,
 	}
 	if p.MovingSource {

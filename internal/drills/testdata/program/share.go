@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -103,4 +104,19 @@ func (p *program) sampleShare(pool string, held func() int64) {
 		p.observe("share", pool, samples[len(samples)/2])
 		samples = nil
 	})
+}
+
+// usePool reads on all the application's connections at once. It also records a read that hangs.
+func (p *program) usePool(_ context.Context, r run) error {
+	var reads sync.WaitGroup
+	read := p.borrowing(func(ctx context.Context, _ *record) error { return p.sleepOnServer(ctx, thinkTime) })
+	for range p.MaxConns {
+		reads.Go(func() {
+			_ = p.record("burst", func(*record) error { return p.request("reads", read) })
+		})
+	}
+	reads.Wait()
+
+	r.begun()
+	return nil
 }

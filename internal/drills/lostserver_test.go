@@ -1,0 +1,68 @@
+package drills
+
+import (
+	"net"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+)
+
+// relayServer has the pooler reach server i through a relay, with the manual's timeouts. It sets no
+// keepalives, so the pooler never finds out that a connection is dead.
+func relayServer(i int) func(*rig) {
+	return func(r *rig) {
+		r.relay = r.listen("127.0.0.1:0", r.db.Addr(i))
+		r.db.poolers[0].Reload(r.t, "server_login_retry = 1", "server_login_retry = 0\nserver_connect_timeout = 2")
+		r.movePooler(r.db.Addr(i), r.relay.Addr())
+	}
+}
+
+// movePooler gives the pooler another address of a server.
+func (r *rig) movePooler(from, to string) {
+	setting := func(addr string) string {
+		_, port, _ := net.SplitHostPort(addr)
+		return "port=" + port + " "
+	}
+	r.db.poolers[0].Reload(r.t, setting(from), setting(to))
+}
+
+// warmPooler leaves the pooler with idle connections to server i, as an earlier peak does.
+func (r *rig) warmPooler(i int) {
+	const clients = 20
+	db := r.db.open("postgres", r.db.poolers[0].DSN(i))
+	defer db.Close()
+
+	results := make(chan error, clients)
+	for range clients {
+		go func() {
+			_, err := db.Exec("SELECT pg_sleep(0.2)")
+			results <- err
+		}()
+	}
+	for range clients {
+		require.NoError(r.t, <-results)
+	}
+}
+
+// loseMaster is like loseHost, behind a pooler that keeps running and accepts logins.
+func loseMaster(r *rig, hold func()) {
+	r.fault(silentConnections)
+	defer r.outage("lost master")()
+	r.warmPooler(0)
+	r.relay.Sever()
+	hold()
+
+	r.movePooler(r.relay.Addr(), r.db.replacePrimary())
+}
+
+// loseReplica does the same to the replica, which returns at another address. The routers' checks
+// show whether they use it again.
+func loseReplica(r *rig, hold func()) {
+	defer r.fault(laws.Fault{Name: "lost replica"})()
+	r.warmPooler(1)
+	r.relay.Sever()
+	hold()
+
+	r.movePooler(r.relay.Addr(), r.db.Addr(1))
+}

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"time"
 
 	"github.com/nines-go/nines/internal/duty"
 )
@@ -27,3 +28,9 @@ func (o *Outbox) Measure(ctx context.Context) { o.measure(ctx) }
 
 // Watermark returns the ID up to which polls skip the pending rows, or 0.
 func (o *Outbox) Watermark() int64 { return o.watermark.level.Load() }
+
+// StallLargeRows makes all passes wait before they read large rows, as behind a slow page.
+func (o *Outbox) StallLargeRows(d time.Duration) {
+	o.bulk <- struct{}{}
+	time.AfterFunc(d, func() { <-o.bulk })
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
@@ -35,7 +36,7 @@ func (o *Outbox) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Mess
 	defer o.mu.Unlock()
 	if err == nil {
 		o.stats.Filled++
-	} else {
+	} else if !errors.Is(err, delivery.ErrPostponed) {
 		o.stats.Unfilled++
 	}
 	return messages, err
@@ -63,10 +64,9 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 	if gap.After == "" {
 		common.Since = gap.Since.Truncate(time.Second)
 	}
-	key := gapKey{gap.Topic, gap.After, gap.Position, common.Since.Unix(), cursor.EndOf(ctx)}
+	key := gapKey{gap.Topic, gap.After, gap.Position, common.Since.Unix(), cursor.EndOf(ctx), delivery.MayPostpone(ctx)}
 	missed, err := o.reads.do(ctx, key, func() (m missedRows, err error) {
-		// Pending rows need positions first, so that the fill has the order that other clients see.
-		if err := errors.Join(newPass(o, []string{gap.Topic}).run(ctx), o.record(ctx)); err != nil {
+		if err := o.relayForFill(ctx, common); err != nil {
 			return m, err
 		}
 		if gap.After == "" {
@@ -144,7 +144,7 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]r
 	case err != nil:
 		return nil, err
 	case tooMany:
-		return nil, unfilled("too many messages are missing")
+		return nil, errTooMany
 	case last.sentAt < now-o.cfg.Retention.Microseconds():
 		return nil, unfilled("the gap is older than the retention")
 	}

@@ -109,11 +109,12 @@ func numbered(prefix string, n int) (ids []string) {
 // onlyOn names the engines of the scenarios that move much data, or whose statements other scenarios
 // run on all engines. Under make test-engines, they run on all.
 var onlyOn = map[string][]string{
-	"turns":         {"sqlite", "postgres", "mariadb"},
-	"blocked page":  {"sqlite", "postgres", "mariadb"},
-	"racing relays": {"sqlite", "postgres", "mariadb"},
-	"bounded reads": {"mariadb"},
-	"unrecorded":    {"sqlite", "postgres", "mariadb"},
+	"turns":           {"sqlite", "postgres", "mariadb"},
+	"blocked page":    {"sqlite", "postgres", "mariadb"},
+	"racing relays":   {"sqlite", "postgres", "mariadb"},
+	"gaps in imports": {"sqlite", "postgres", "mariadb"},
+	"bounded reads":   {"mariadb"},
+	"unrecorded":      {"sqlite", "postgres", "mariadb"},
 }
 
 func TestOnEveryDatabase(t *testing.T) {
@@ -131,9 +132,10 @@ func TestOnEveryDatabase(t *testing.T) {
 				"retention": testRetention, "blocked topic": testBlockedTopic, "blocked page": testBlockedPage,
 				"reused ID": testReusedID, "reused in another epoch": testReusedInAnotherEpoch,
 				"bad rows": testBadRows, "turns": testTurns, "pages": testPages,
-				"SQL contract":  func(t *testing.T, db *sqlx.DB) { testContract(t, db, dsn) },
-				"last ID":       func(t *testing.T, db *sqlx.DB) { testTriggerKeepsLastID(t, db, dsn) },
-				"bounded reads": func(t *testing.T, _ *sqlx.DB) { testBoundedReads(t, driver, dsn) },
+				"gaps in imports": testGapsInImports,
+				"SQL contract":    func(t *testing.T, db *sqlx.DB) { testContract(t, db, dsn) },
+				"last ID":         func(t *testing.T, db *sqlx.DB) { testTriggerKeepsLastID(t, db, dsn) },
+				"bounded reads":   func(t *testing.T, _ *sqlx.DB) { testBoundedReads(t, driver, dsn) },
 			} {
 				if on := onlyOn[name]; on != nil && !slices.Contains(on, engine) && !lab.AllEngines() {
 					continue

@@ -25,6 +25,7 @@ type gapKey struct {
 	at           wsfanout.Position
 	since        int64           // in Unix seconds
 	end          cursor.Position // the end of the hub's log; zero if the caller is not a hub
+	mayPostpone  bool            // the result may be delivery.ErrPostponed
 }
 
 // A gapRead is one reading of a gap's rows.

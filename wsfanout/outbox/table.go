@@ -302,27 +302,43 @@ func (t table) find(ctx context.Context, topic, id string, upTo wsfanout.Positio
 func (t table) sentSince(
 	ctx context.Context, topic string, since int64, from wsfanout.Position,
 ) (rows []row, tooMany bool, err error) {
-	const where = `topic=? AND sent_at>=? AND (epoch<>? OR seq>=?)`
-	const maxRows = maxFillRows + 1 // with the client's last message
+	newest, tooMany, err := t.measureSent(ctx, topic, since, from)
+	if newest == 0 {
+		return nil, tooMany, err
+	}
+
+	// Rows that were recorded after the measurement reach the client from the hub's log.
+	rows, err = t.read(ctx, sentFrom+` AND sent_at<=? ORDER BY sent_at, id`, maxSentRows+1, anySize,
+		[]byte(topic), since, from.Epoch, int64(from.Offset), newest)
+	return rows, len(rows) > maxSentRows, err
+}
+
+const (
+	sentFrom    = `topic=? AND sent_at>=? AND (epoch<>? OR seq>=?)`
+	maxSentRows = maxFillRows + 1 // with the client's last message
+)
+
+// measureSent returns when the last row of sentSince was sent, or 0 if there are none or too many.
+func (t table) measureSent(
+	ctx context.Context, topic string, since int64, from wsfanout.Position,
+) (newest int64, tooMany bool, err error) {
 	args := []any{[]byte(topic), since, from.Epoch, int64(from.Offset)}
-	var count, size, newest int64
+	var count, size int64
 	// MySQL reads a value to measure it, so the limit starts low.
-	for limit := int64(64); ; limit = min(8*limit, maxRows+1) {
+	for limit := int64(64); ; limit = min(8*limit, maxSentRows+1) {
 		q := fmt.Sprintf(`SELECT COUNT(*), COALESCE(SUM(bytes),0), COALESCE(MAX(sent_at),0) FROM
 			(SELECT %s AS bytes, sent_at FROM nines_outbox WHERE %s ORDER BY sent_at, id LIMIT %d) missed`,
-			payloadSize, where, limit)
+			payloadSize, sentFrom, limit)
 		err := t.query(ctx, q, args, func(r *sql.Rows) (bool, error) { return false, r.Scan(&count, &size, &newest) })
-		if err != nil || count == 0 {
-			return nil, false, err
-		} else if count > maxRows || size > maxFillBytes {
-			return nil, true, nil
-		} else if count < limit {
-			break
+		switch {
+		case err != nil:
+			return 0, false, err
+		case count > maxSentRows || size > maxFillBytes:
+			return 0, true, nil
+		case count < limit:
+			return newest, false, nil
 		}
 	}
-	// Rows that were recorded after the measurement reach the client from the hub's log.
-	rows, err = t.read(ctx, where+` AND sent_at<=? ORDER BY sent_at, id`, maxRows+1, anySize, append(args, newest)...)
-	return rows, len(rows) > maxRows, err
 }
 
 func (t table) hasPosition(ctx context.Context, topic string, since int64, at wsfanout.Position) (bool, error) {

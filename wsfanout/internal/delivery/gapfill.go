@@ -22,9 +22,8 @@ const (
 	closeTryLater      = 1013
 )
 
-// A gapFiller queues the gaps that wait for the application's FillGap. Up to maxConcurrentFills
-// workers serve them in order. There is at most one current gap per subscription, so the limits on
-// subscriptions bound the queue.
+// A gapFiller queues the gaps that wait for the application's FillGap. There is at most one current
+// gap per subscription, so the limits on subscriptions bound the queues.
 type gapFiller struct {
 	log    *slog.Logger
 	frames fillFrames
@@ -32,10 +31,17 @@ type gapFiller struct {
 	// These fields change only while all of delivery is locked.
 	fn       FillFunc // nil if the hub does not fill gaps
 	pages    PageFunc // nil unless fn is the outbox's
-	queue    []*pendingFill
-	pruneAt  int // the length at which obsolete gaps are removed from the queue
-	workers  int
+	gaps     fillLane
+	backlogs fillLane  // gaps that the outbox has postponed
+	readers  fillLane  // pages
 	answered time.Time // when a call last returned messages or ErrUnfilled
+}
+
+// A fillLane is a queue that up to maxConcurrentFills workers of its own serve in order.
+type fillLane struct {
+	queue   []*pendingFill
+	pruneAt int // the length at which obsolete gaps are removed from the queue
+	workers int
 }
 
 // A pendingFill is a gap that waits for FillGap.
@@ -56,7 +62,7 @@ func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) 
 	if d.filler.fn == nil || s.conn.Translated {
 		return false
 	}
-	if !d.queueFillLocked(&pendingFill{sub: s, gap: gap, report: report}) {
+	if !d.queueFillLocked(&d.filler.gaps, &pendingFill{sub: s, gap: gap, report: report}) {
 		return false
 	}
 
@@ -67,34 +73,40 @@ func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) 
 }
 
 // queueFillLocked hands p to a worker and suspends its subscriber, unless the hub is stopping.
-func (d *Delivery) queueFillLocked(p *pendingFill) bool {
-	f := &d.filler
-	if f.workers < maxConcurrentFills {
-		if !d.cfg.Spawn(d.fillGaps) {
+func (d *Delivery) queueFillLocked(lane *fillLane, p *pendingFill) bool {
+	if lane.workers < maxConcurrentFills {
+		if !d.cfg.Spawn(func(ctx context.Context) { d.fillGaps(ctx, lane) }) {
 			return false
 		}
-		f.workers++
+		lane.workers++
 	}
-	if len(f.queue) >= f.pruneAt {
-		f.queue = slices.DeleteFunc(f.queue, func(p *pendingFill) bool { return d.attached[p.id] != p.sub })
-		f.pruneAt = 2*len(f.queue) + maxConcurrentFills
+	if len(lane.queue) >= lane.pruneAt {
+		lane.queue = slices.DeleteFunc(lane.queue, func(p *pendingFill) bool { return d.attached[p.id] != p.sub })
+		lane.pruneAt = 2*len(lane.queue) + maxConcurrentFills
 	}
 
 	s := p.sub
 	p.id = s.id
 	p.queued = time.Now()
-	f.queue = append(f.queue, p)
+	lane.queue = append(lane.queue, p)
 	s.state, s.replay, s.slow = stateFilling, true, false
 	s.trackLag()
 	return true
 }
 
 // fillGaps is a worker. It returns when the queue is empty.
-func (d *Delivery) fillGaps(ctx context.Context) {
+func (d *Delivery) fillGaps(ctx context.Context, lane *fillLane) {
 	for {
 		var p *pendingFill
 		var fill FillFunc
-		d.WithLock(func() { p, fill = d.nextFillLocked(), d.filler.fn })
+		fillCtx := ctx
+		d.WithLock(func() {
+			p = d.nextFillLocked(lane)
+			fill = d.filler.fn
+			if lane == &d.filler.gaps && d.filler.pages != nil {
+				fillCtx = context.WithValue(ctx, postponeKey{}, true)
+			}
+		})
 		if p == nil {
 			return
 		}
@@ -111,9 +123,14 @@ func (d *Delivery) fillGaps(ctx context.Context) {
 		}
 
 		before, _ := d.up.Position(p.gap.Topic)
-		messages, err := d.filler.call(cursor.WithEnd(ctx, before), fill, p)
+		messages, err := d.filler.call(cursor.WithEnd(fillCtx, before), fill, p)
 		frames := d.filler.frames.encode(p.gap.Topic, messages)
 		d.do(func() {
+			postponed := errors.Is(err, ErrPostponed) && d.attached[p.id] == p.sub
+			if postponed && d.queueFillLocked(&d.filler.backlogs, p) {
+				return
+			}
+
 			if err == nil || errors.Is(err, ErrUnfilled) {
 				d.filler.answered = time.Now()
 			}
@@ -124,15 +141,14 @@ func (d *Delivery) fillGaps(ctx context.Context) {
 
 // nextFillLocked takes a gap from the queue, or ends the worker and returns nil. While FillGap only
 // fails or hangs, it reports the gaps that have waited for fillTimeout as unfilled.
-func (d *Delivery) nextFillLocked() *pendingFill {
-	f := &d.filler
-	for len(f.queue) > 0 {
-		p := f.queue[0]
-		f.queue[0], f.queue = nil, f.queue[1:]
+func (d *Delivery) nextFillLocked(lane *fillLane) *pendingFill {
+	for len(lane.queue) > 0 {
+		p := lane.queue[0]
+		lane.queue[0], lane.queue = nil, lane.queue[1:]
 		if d.attached[p.id] != p.sub {
 			continue
 		}
-		if min(time.Since(p.queued), time.Since(f.answered)) < fillTimeout {
+		if min(time.Since(p.queued), time.Since(d.filler.answered)) < fillTimeout {
 			return p
 		}
 		if p.page != nil {
@@ -141,8 +157,8 @@ func (d *Delivery) nextFillLocked() *pendingFill {
 			d.finishFillLocked(p, nil, nil, context.DeadlineExceeded, cursor.Position{})
 		}
 	}
-	f.queue = nil
-	f.workers--
+	lane.queue = nil
+	lane.workers--
 	return nil
 }
 
@@ -190,7 +206,7 @@ func (f *gapFiller) call(ctx context.Context, fill FillFunc, p *pendingFill) (me
 	limited, stop := context.WithTimeout(ctx, fillTimeout)
 	defer stop()
 	messages, err = fill(limited, p.gap)
-	if err != nil && ctx.Err() == nil && !errors.Is(err, ErrUnfilled) {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, ErrUnfilled) && !errors.Is(err, ErrPostponed) {
 		f.log.Warn("gap not filled", "topic", p.gap.Topic, "user", p.gap.Owner.User(), "error", err)
 	}
 	return messages, err

@@ -26,7 +26,7 @@ type page struct {
 	lastID  string         // of the page's last record, even if that excludes the subscriber
 }
 
-// A pageRequest is a call of the PageFunc that waits in the queue of fills.
+// A pageRequest is a call of the PageFunc that waits for a worker.
 type pageRequest struct {
 	read   PageFunc
 	after  cursor.Position
@@ -51,7 +51,7 @@ func (d *Delivery) startPageLocked(s *Subscriber, closes bool) bool {
 	if s.page != nil {
 		r.lastID = s.page.lastID
 	}
-	return d.queueFillLocked(&pendingFill{sub: s, page: r})
+	return d.queueFillLocked(&d.filler.readers, &pendingFill{sub: s, page: r})
 }
 
 // readPage runs a request and logs its failure.

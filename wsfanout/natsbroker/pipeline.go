@@ -19,6 +19,8 @@ type pipeline struct {
 	conn  *nats.Conn
 	inbox string // the prefix of the reply subjects
 
+	sending sync.Mutex // held while calls are passed to the connection, which can block
+
 	mu      sync.Mutex
 	sub     *nats.Subscription // receives the responses; nil before the first request
 	closed  bool               // further requests use Conn.RequestMsgWithContext
@@ -29,6 +31,7 @@ type pipeline struct {
 
 // A call is a request that waits for its response.
 type call struct {
+	ctx      context.Context
 	request  *nats.Msg
 	done     chan struct{} // closed when response or err is set
 	response *nats.Msg
@@ -49,7 +52,7 @@ func (p *pipeline) request(ctx context.Context, m *nats.Msg) (*nats.Msg, error) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	c := &call{request: m, done: make(chan struct{})}
+	c := &call{ctx: ctx, request: m, done: make(chan struct{})}
 	first, err := p.enqueue(c)
 	if errors.Is(err, errPipelineClosed) {
 		return p.conn.RequestMsgWithContext(ctx, m)
@@ -89,12 +92,20 @@ func (p *pipeline) enqueue(c *call) (first bool, err error) {
 	return len(p.queue) == 1, nil
 }
 
+// send passes the queue to the connection. It skips the calls that have timed out meanwhile, which
+// would otherwise pile up behind a slow server.
 func (p *pipeline) send() {
+	p.sending.Lock()
+	defer p.sending.Unlock()
+
 	p.mu.Lock()
 	calls := p.queue
 	p.queue = nil
 	p.mu.Unlock()
 	for _, c := range calls {
+		if c.ctx.Err() != nil {
+			continue
+		}
 		if err := p.conn.PublishMsg(c.request); err != nil {
 			p.finish(c.request.Reply, nil, err)
 		}

@@ -3,6 +3,7 @@ package natsbroker
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -193,4 +194,59 @@ func TestPipelineKeepsTheOldRequestStyle(t *testing.T) {
 	defer cancel()
 	_, err = newPipeline(nc).request(ctx, &nats.Msg{Subject: "echo"})
 	require.NoError(t, err)
+}
+
+// A stallingConn connects to a server in this process. Its first large write waits for resume.
+type stallingConn struct {
+	net.Conn
+	server          nats.InProcessConnProvider
+	once            sync.Once
+	stalled, resume chan struct{}
+}
+
+func (c *stallingConn) InProcessConn() (_ net.Conn, err error) {
+	c.Conn, err = c.server.InProcessConn()
+	return c, err
+}
+
+func (c *stallingConn) Write(b []byte) (int, error) {
+	if len(b) > 64<<10 {
+		c.once.Do(func() {
+			close(c.stalled)
+			<-c.resume
+		})
+	}
+	return c.Conn.Write(b)
+}
+
+func TestPipelineSkipsRequestsThatHaveTimedOut(t *testing.T) {
+	t.Parallel()
+	conn := &stallingConn{
+		server:  connectInProcess(t, &server.Options{}).Opts.InProcessServer,
+		stalled: make(chan struct{}), resume: make(chan struct{}),
+	}
+	nc, err := nats.Connect("", nats.InProcessServer(conn), nats.Timeout(timing.Timeout))
+	require.NoError(t, err)
+	defer nc.Close()
+
+	p := newPipeline(nc)
+	ctx, cancel := context.WithCancel(t.Context())
+	request := func() { _, _ = p.request(ctx, &nats.Msg{Subject: "nobody", Data: make([]byte, 100_000)}) }
+	var wg sync.WaitGroup
+	wg.Go(request)
+	<-conn.stalled
+
+	for range 20 {
+		wg.Go(request)
+	}
+	timing.Eventually(t, func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return len(p.pending) == 21
+	})
+
+	cancel()
+	close(conn.resume)
+	wg.Wait()
+	require.EqualValues(t, 1, nc.Stats().OutMsgs)
 }

@@ -120,6 +120,15 @@ type Config struct {
 	// It is also called when a Broker that carries revocations has lost data. If it is nil, those
 	// connections are closed with 1013 instead, and so are all that the server has subscribed.
 	Reauthorize func(ctx context.Context, id Identity) error
+	// MaxAuthCalls is how many calls of Authenticate, AuthenticateFrame, Refresh and Authorize run at
+	// once on this node, all together; default no limit. If they query a database, set it to about
+	// half of the pool, so that the clients of a lost node leave connections for other work. Give
+	// those queries a timeout, because a call that hangs keeps its place.
+	//
+	// Further calls wait while their client does, and the wait does not count for the 5 s of
+	// AuthenticateFrame. Revocations never wait. Neither does reauthorization, which may run as many
+	// calls again, up to 16.
+	MaxAuthCalls int
 
 	// OnConnect is called once for each connection, before its first frame is handled. It may
 	// subscribe the connection. An error closes the connection with 1008, and the client retries.
@@ -318,6 +327,7 @@ func (c Config) validate() error {
 		"MinMembers": int64(c.MinMembers), "MaxConns": int64(c.MaxConns), "MaxPerUser": int64(c.MaxPerUser), "MaxPerAddress": int64(c.MaxPerAddress), "MaxPresence": int64(c.MaxPresence), "MaxBytesPerSecond": int64(c.MaxBytesPerSecond), "MaxTopics": int64(c.MaxTopics),
 		"MaxMessage": int64(c.MaxMessage), "MaxFrame": c.MaxFrame, "MaxPerSecond": int64(c.MaxPerSecond),
 		"MaxRequests": int64(c.MaxRequests), "PingInterval": int64(c.PingInterval), "DrainSpread": int64(c.DrainSpread),
+		"MaxAuthCalls": int64(c.MaxAuthCalls),
 	} {
 		if n < 0 {
 			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive value", name, n))

@@ -34,8 +34,6 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 	}
 	ctx, unbind := ch.sock.Bind(r.Context())
 	defer unbind()
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
 	h.guard(ch.sock, func() {
 		g := ch.gateway
 		token, ok := g.Token(first)
@@ -46,7 +44,8 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 		if g.ext, ok = g.Session.(gateway.Extension[Identity]); ok {
 			ctx = g.ext.Context(ctx)
 		}
-		id, err := h.cfg.authenticateToken(ctx, r, token)
+		check := func(ctx context.Context) (Identity, error) { return h.cfg.authenticateToken(ctx, r, token) }
+		id, err := h.auth.authenticate(ctx, gatewayOverdue, deadline, check)
 		if err == nil && g.ext != nil {
 			g.perConn, err = g.ext.Identified(id)
 		}

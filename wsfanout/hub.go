@@ -26,6 +26,7 @@ type Hub struct {
 	archive   atomic.Pointer[archive.Reader] // nil unless history continues into the outbox
 	pool      *sock.Pool                     // writes to the sockets and pings them
 	admission admission                      // applies the connection limits
+	auth      authGate                       // applies MaxAuthCalls
 	streams   streamRegistry                 // finds event streams for their POST requests
 	delivery  *localConns                    // holds the connections and their subscriptions
 	proto     protocol                       // orders and replicates messages together with the other hubs
@@ -61,6 +62,7 @@ func New(cfg Config) (*Hub, error) {
 	pr.connect(&h.revoker.revoked)
 	pr.peers.bus = h.newBus()
 	h.admission = admission{mu: &pr.mu, started: make(chan struct{})}
+	h.auth = authGate{limit: cfg.MaxAuthCalls, stopping: make(chan struct{})}
 	h.publisher = publisher{
 		cfg: &h.cfg, done: h.life.Done(), count: &h.count, proto: pr, delivery: h.delivery,
 	}

@@ -247,6 +247,11 @@ func (c *Conn) deny(topic string, ref uint64, code, text string) {
 
 // authorize returns nil if the server has subscribed the topic or the application allows it.
 func (c *Conn) authorize(ctx context.Context, id Identity, topic string) error {
+	return c.authorizeThrough(ctx, &c.hub.auth, id, topic)
+}
+
+// authorizeThrough is authorize with the gate at which the application's callback waits.
+func (c *Conn) authorizeThrough(ctx context.Context, gate *authGate, id Identity, topic string) error {
 	check := c.hub.cfg.Authorize
 	if g := c.gateway; g != nil && g.ext != nil {
 		ctx = g.topicContext(ctx, topic)
@@ -262,6 +267,12 @@ func (c *Conn) authorize(ctx context.Context, id Identity, topic string) error {
 	case check == nil:
 		return ErrForbidden
 	}
+
+	if err := gate.enter(ctx); err != nil {
+		return err
+	}
+	defer gate.leave()
+
 	err := check(ctx, id, topic)
 	if err != nil {
 		c.logFailure("subscription not authorized", err)

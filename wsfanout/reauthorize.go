@@ -1,6 +1,7 @@
 package wsfanout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -182,7 +183,7 @@ func (r *reauthorizer) reauthorize(ctx context.Context, round uint64) {
 	}
 	next := make(chan *Conn)
 	var wg sync.WaitGroup
-	for range min(maxConcurrentReauths, len(held)) {
+	for range min(maxConcurrentReauths, cmp.Or(r.cfg.MaxAuthCalls, maxConcurrentReauths), len(held)) {
 		wg.Go(func() {
 			for c := range next {
 				r.reauthorizeConn(ctx, c)
@@ -222,7 +223,9 @@ func (r *reauthorizer) reauthorizeConn(ctx context.Context, c *Conn) {
 	var topics []string
 	r.delivery.WithLock(func() { topics = slices.Sorted(maps.Keys(c.out.Subs)) })
 	for _, t := range topics {
-		switch r.retry(ctx, c, "Authorize", func() error { return c.authorize(ctx, c.Identity(), t) }) {
+		// This may reveal a missed revocation, so it does not wait behind clients.
+		check := func() error { return c.authorizeThrough(ctx, &authGate{}, c.Identity(), t) }
+		switch r.retry(ctx, c, "Authorize", check) {
 		case authDenied:
 			r.delivery.WithLock(func() { c.forbidLocked(t) })
 		case authConnClosed:

@@ -41,16 +41,7 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 		ctx, cancel = context.WithTimeout(ctx, max(time.Until(old.Expires), c.hub.cfg.timeouts.callback))
 		defer cancel()
 	}
-	var id Identity
-	var err error
-	switch {
-	case c.sock.Closing():
-		return context.Canceled
-	case h.cfg.Refresh != nil:
-		id, err = h.cfg.Refresh(ctx, old, token)
-	default:
-		id, err = h.cfg.AuthenticateFrame(ctx, []byte(token))
-	}
+	id, err := c.checkToken(ctx, old, token)
 	switch {
 	case err != nil:
 		return err
@@ -91,6 +82,23 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 			}
 		}
 	}
+}
+
+// checkToken returns the identity that the application finds for a new token.
+func (c *Conn) checkToken(ctx context.Context, old Identity, token string) (Identity, error) {
+	h := c.hub
+	if err := h.auth.enter(ctx); err != nil {
+		return Identity{}, err
+	}
+	defer h.auth.leave()
+
+	switch {
+	case c.sock.Closing():
+		return Identity{}, context.Canceled
+	case h.cfg.Refresh != nil:
+		return h.cfg.Refresh(ctx, old, token)
+	}
+	return h.cfg.AuthenticateFrame(ctx, []byte(token))
 }
 
 // forbidLocked ends subscriptions that Authorize no longer allows.

@@ -62,7 +62,9 @@ func (h *Hub) Run(ctx context.Context) error {
 		graceful := false
 		select {
 		case <-ctx.Done():
+			close(h.auth.stopping)
 		case <-h.life.Stopping():
+			close(h.auth.stopping)
 			graceful = h.drain(ctx)
 		}
 		h.admission.setAccept(false)

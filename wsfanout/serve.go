@@ -201,7 +201,8 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 // authenticate calls Config.Authenticate, or responds with a refusal and returns false.
 func (ch *connHandler) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	var err error
-	switch ch.identity, err = ch.hub.cfg.Authenticate(r); {
+	check := func(context.Context) (Identity, error) { return ch.hub.cfg.Authenticate(r) }
+	switch ch.identity, err = ch.hub.auth.authenticate(r.Context(), handshakeOverdue, time.Time{}, check); {
 	case errors.Is(err, ErrForbidden):
 		ch.logRefusal(refusedForbidden)
 		http.Error(w, http.StatusText(http.StatusForbidden), http.StatusForbidden)
@@ -316,9 +317,8 @@ func (ch *connHandler) begin(values context.Context) (running <-chan struct{}) {
 		}
 	}
 	return ch.step(values, func(ctx context.Context) {
-		authCtx, cancel := context.WithDeadline(ctx, deadline)
-		defer cancel()
-		if ch.identify(ch.hub.cfg.AuthenticateFrame(authCtx, first)) {
+		check := func(ctx context.Context) (Identity, error) { return ch.hub.cfg.AuthenticateFrame(ctx, first) }
+		if ch.identify(ch.hub.auth.authenticate(ctx, handshakeOverdue, deadline, check)) {
 			ch.open(ctx, values)
 		}
 	})

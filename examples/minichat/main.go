@@ -107,6 +107,7 @@ func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeM
 
 	c.hub = must(app.Hub(&wsfanout.Config{
 		Node: node, Authenticate: identify, Authorize: mayJoin, OnMessage: c.typing,
+		MaxAuthCalls: 4, // The pages of a lost node take turns, and leave the database to other work.
 		// A page that falls a minute behind gets a gap, and loads the room again.
 		Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxLag: time.Minute} },
 	}))

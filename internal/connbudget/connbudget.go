@@ -1,29 +1,3 @@
-// Package connbudget bounds what the library's parts together take from each connection pool.
-//
-//   - The background work of a part borrows at most two connections, each until its statement has
-//     returned, or three with SideWork. The polls of all parts together run two at a time; see gate.
-//   - Lease renewals and heartbeats share a connection that stays checked out; see Join.
-//     On a background pool, the links keep another to themselves; see Share.KeepOwn.
-//   - Work that needs a session of its own, such as a lock or a listener, calls Reserve.
-//
-// No reservation takes the application's last connection. A reserved connection is replaced when its
-// user has lost its rights; see Pool.RetryRefused.
-//
-// A program may have a second pool for all of this; see Pair. Pool and Join choose it by themselves.
-//
-// # Late statements
-//
-// Every background statement runs on a Conn, from a Pool or a Share, and follows one rule:
-//
-//  1. The caller stops waiting at its deadline, whatever the driver does. The outcome is unknown,
-//     the result is ignored, and the rest of the transaction is not sent.
-//  2. The connection is parked, and serves again if the statement returns. It is closed at once
-//     only if that costs neither a reservation nor a session; see Conn.giveUp.
-//  3. The caller may try one replacement beside it; see Pool.awaitRoom.
-//  4. A parked connection is closed when the server responds on another one and is not running
-//     the statement; see budget.probe. That also finds the cause that errors name.
-//  5. MySQL ends its own waits for tables; see LimitLockWait.
-//  6. A first statement that finds its connection closed is repeated; see Pool.Try.
 package connbudget
 
 import (

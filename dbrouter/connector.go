@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
-	"reflect"
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/multihost"
@@ -107,13 +106,7 @@ func surveyHosts(cfg *Config, d dialect.Dialect, dsn string) *multihost.Survey {
 // ignoresContext reports whether a driver keeps waiting for the server after the context has ended.
 // lib/pq does: it sends a cancel request and waits for a response, which a frozen server never
 // sends.
-func ignoresContext(d driver.Driver) bool {
-	t := reflect.TypeOf(d)
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	return t.PkgPath() == "github.com/lib/pq"
-}
+func ignoresContext(d driver.Driver) bool { return dialect.IsLibPQ(d) }
 
 // plainConnector adapts a driver that does not implement driver.DriverContext.
 type plainConnector struct {

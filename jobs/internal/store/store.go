@@ -8,7 +8,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -88,7 +87,7 @@ type database struct {
 func New(db DB, d dialect.Dialect) *Store {
 	s := &Store{&database{db: db, d: d, libpq: db.DriverName() == "postgres", BatchWait: 3 * time.Second, IdleTimeout: 5 * time.Second}, db}
 	if pool, ok := db.(interface{ Driver() driver.Driver }); ok && s.libpq {
-		s.libpq = fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver" // nines.DB uses that name for any driver
+		s.libpq = dialect.IsLibPQ(pool.Driver()) // nines.DB uses that name for any driver
 	}
 	s.clock, _ = db.(clock)
 	s.macros = s.newMacros()

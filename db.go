@@ -48,6 +48,7 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	w := &DB{DB: db}
 	_ = conn.Raw(func(c any) error {
 		w.router, _ = c.(serving.RoutedConn)
+		connbudget.NoteRouter(w, c)
 		return nil
 	})
 	if w.router != nil {

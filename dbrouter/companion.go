@@ -1,9 +1,39 @@
 package dbrouter
 
-import "github.com/nines-go/nines/internal/connbudget"
+import (
+	"database/sql"
 
-var _ connbudget.WriteNoter = (*handleConn)(nil)
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+var _ connbudget.Router = (*handleConn)(nil)
 
 // NoteWrite counts a write that the library has made on the master through another pool, such as
 // the claim of a job through ha.Options.BackgroundDB.
 func (c *handleConn) NoteWrite() { c.h.r.writes.note() }
+
+// MasterStats implements connbudget.Router.
+func (c *handleConn) MasterStats() sql.DBStats { return c.h.r.top.Load().master.db.Stats() }
+
+// MasterFault implements connbudget.Router.
+func (c *handleConn) MasterFault() (readOnly bool, err error) {
+	s := c.h.r.top.Load().master
+	s.mu.Lock()
+	healthy := s.healthy
+	state := s.state
+	s.mu.Unlock()
+
+	// The probes keep their connections, so they can succeed while the pool gets none.
+	if !healthy {
+		err = state.err
+	} else if login := s.loginErr.Load(); login != nil && s.db.Stats().OpenConnections == 0 {
+		err = *login
+	}
+
+	refused := loginFailed(err) && !loginTimedOut(err)
+	if refused || dialect.PoolerLostServer(err) {
+		return false, s.wrap("DataSource", err)
+	}
+	return state.last.ReadOnly, nil
+}

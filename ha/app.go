@@ -72,7 +72,8 @@ type Options struct {
 	Values func(*kv.Config)
 
 	// WaitForDatabase is how long Open waits for a database that is unreachable or read-only, as when
-	// it starts late or a proxy still points at a standby. An error that waiting cannot cure, such as
+	// it starts late or a proxy still points at a standby. With BackgroundDB, it then waits as long
+	// again for that pool to reach the same master. An error that waiting cannot cure, such as
 	// a wrong password, ends the wait. By default Open does not wait. A router also needs
 	// dbrouter.Config.OpenWithoutMaster, or dbrouter.Open fails before this wait begins.
 	WaitForDatabase time.Duration
@@ -92,6 +93,7 @@ type App struct {
 	log    *slog.Logger
 
 	migrateTTL time.Duration
+	listens    bool // the links have a listener, which connects outside the pools
 
 	probes, page deferredHandler
 
@@ -241,6 +243,8 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 	if cfg.BindAddr != o.ClusterAddr && cfg.BindAddr != "" {
 		links.Only = false // the address would be ignored
 	}
+
+	a.listens = !cfg.Single && cfg.SQLLinks != nil && cfg.SQLLinks.Listener != nil
 
 	values := kv.Config{DB: a.db, Logger: a.log}
 	if o.Values != nil {

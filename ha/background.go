@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/internal/connbudget"
@@ -21,8 +22,14 @@ const (
 	minBackgroundConnsNoLinks = 6
 )
 
+var errOtherServer = errors.New("it reaches another database server than the application's pool")
+
+// A mismatch is a difference between the pools that no failover explains.
+type mismatch struct{ error }
+
 // connectBackground moves the background work of a.db to Options.BackgroundDB, if that is fit for it.
 func (a *App) connectBackground(ctx context.Context, o Options) error {
+	deadline := time.Now().Add(o.WaitForDatabase)
 	if o.WaitForDatabase > 0 {
 		if err := awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase, a.log); err != nil {
 			return err
@@ -36,7 +43,7 @@ func (a *App) connectBackground(ctx context.Context, o Options) error {
 	if background.DB == a.db.DB {
 		return errors.New("it is the application's pool: open a second one, or leave the option out")
 	}
-	if err := requireSameDatabase(ctx, a.db, background); err != nil {
+	if err := a.awaitSameDatabase(ctx, background, deadline); err != nil {
 		return err
 	}
 	if a.isSQLite() {
@@ -51,15 +58,16 @@ func (a *App) connectBackground(ctx context.Context, o Options) error {
 	}
 
 	a.pools = append(a.pools, backgroundPool{program: a.db, background: background})
-	return connbudget.Pair(ctx, a.db, background)
+	connbudget.Pair(a.db, background)
+	return nil
 }
 
 // requireSameDatabase returns an error unless both pools find the same tables.
 func requireSameDatabase(ctx context.Context, program, background *nines.DB) error {
 	const remedy = "open both pools with the same data source"
 	if program.DriverName() != background.DriverName() {
-		return fmt.Errorf("it reaches a %s database, and the application's pool a %s database: %s",
-			background.DriverName(), program.DriverName(), remedy)
+		return mismatch{fmt.Errorf("it reaches a %s database, and the application's pool a %s database: %s",
+			background.DriverName(), program.DriverName(), remedy)}
 	}
 
 	want, err := locate(ctx, program)
@@ -72,14 +80,16 @@ func requireSameDatabase(ctx context.Context, program, background *nines.DB) err
 	}
 
 	switch {
+	case got.Server != want.Server && got.Database != want.Database:
+		return mismatch{fmt.Errorf("%w: %s", errOtherServer, remedy)}
 	case got.Server != want.Server:
-		return fmt.Errorf("it reaches another database server than the application's pool: %s", remedy)
+		return fmt.Errorf("%w: %s", errOtherServer, remedy)
 	case got.Database != want.Database:
-		return fmt.Errorf("it reaches the database %q, and the application's pool %q: %s",
-			got.Database, want.Database, remedy)
+		return mismatch{fmt.Errorf("it reaches the database %q, and the application's pool %q: %s",
+			got.Database, want.Database, remedy)}
 	case got.Schemas != want.Schemas:
-		return fmt.Errorf("it searches the schemas %q, and the application's pool %q: "+
-			"give both the same user and search_path", got.Schemas, want.Schemas)
+		return mismatch{fmt.Errorf("it searches the schemas %q, and the application's pool %q: "+
+			"give both the same user and search_path", got.Schemas, want.Schemas)}
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/cluster/pqlisten"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/ha"
@@ -221,7 +222,7 @@ func TestOnlyHealthChecksUseTheApplicationsPool(t *testing.T) {
 	defer recorder.mu.Unlock()
 	require.Contains(t, recorder.statements, "SELECT 1")
 	require.Empty(t, slices.DeleteFunc(recorder.statements, func(query string) bool {
-		return query == "SELECT 1" || strings.Contains(query, "current_schemas")
+		return query == "SELECT 1" || strings.Contains(query, "pg_postmaster_start_time")
 	}))
 }
 
@@ -256,6 +257,26 @@ func TestUnfitBackgroundPoolIsRefused(t *testing.T) {
 		require.ErrorContains(t, err, "Options.BackgroundDB", "case %d", i)
 		require.ErrorContains(t, err, c.want, "case %d", i)
 	}
+}
+
+func TestWarningCountsRoutersAndListeners(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	var allowed int
+	require.NoError(t, newPool(t, driver, dsn).QueryRow("SHOW max_connections").Scan(&allowed))
+
+	var warned atomic.Bool
+	log := logTo(logFunc(func(line string) {
+		if strings.Contains(line, fmt.Sprintf("nodes=1 per_node=%d ", allowed+1)) {
+			warned.Store(true)
+		}
+	}))
+	router := newRouter(t, dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: allowed - 12, MaxIdleConns: 2})
+	background := newRouter(t, dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: 8})
+	opts := &ha.Options{Logger: log, BackgroundDB: background.Master().DB(), Listener: must(pqlisten.New(dsn))}
+	run(t, must(ha.Open(t.Context(), router, "test", opts)), nil, noDelay)
+
+	timing.Eventually(t, warned.Load, "the node warns")
 }
 
 // A logFunc receives each line of a log.

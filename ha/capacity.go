@@ -7,15 +7,30 @@ import (
 	"github.com/nines-go/nines/internal/dbsettings"
 )
 
+// routerConns is the number of connections that a router's probes open outside its pool.
+const routerConns = 2
+
+// connectionsOf returns the most connections that db opens to the master.
+func connectionsOf(db any) int {
+	if connbudget.RouterOf(db) != nil {
+		return connbudget.Size(db) + routerConns
+	}
+	return connbudget.Size(db)
+}
+
 // warnOfOvercommit logs a warning if the nodes' pools together can exceed the server's limit. It
 // waits until the node has joined, and assumes that its peers are configured like it.
 func (a *App) warnOfOvercommit(ctx context.Context) {
-	perNode := connbudget.Size(a.db)
-	if a.isSQLite() || perNode == 0 || a.node.WaitReady(ctx) != nil {
+	if a.isSQLite() || connbudget.Size(a.db) == 0 || a.node.WaitReady(ctx) != nil {
 		return
 	}
+
+	perNode := connectionsOf(a.db)
 	if connbudget.HasBackground(a.db) {
-		perNode += connbudget.Size(connbudget.BackgroundOf(a.db))
+		perNode += connectionsOf(connbudget.BackgroundOf(a.db))
+	}
+	if a.listens {
+		perNode++
 	}
 
 	ctx, cancel := context.WithTimeout(connbudget.Poll(ctx), attemptTimeout)

@@ -19,6 +19,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/poolwatch"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -89,11 +90,12 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	}
 	cfg.DrainDelay = max(cfg.DrainDelay, 0)
 
-	var advising sync.WaitGroup
-	defer advising.Wait()
-	running, stop := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	running, stop := context.WithCancel(context.WithoutCancel(ctx)) // Requests go on during a shutdown.
 	defer stop()
-	advising.Go(func() { a.warnOfOvercommit(running) })
+	watching.Go(func() { a.warnOfOvercommit(running) })
+	watching.Go(func() { poolwatch.Run(running, a.db, dialectOf(a.db), a.log) })
 
 	if err := nines.Run(ctx, cfg); err != nil {
 		_ = a.release() // nothing was closed if cfg is invalid, or after a crash in a test

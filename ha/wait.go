@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -9,7 +10,9 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -44,6 +47,59 @@ func awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration, log *
 			return fmt.Errorf("wait for the database: %w: %w", err, last)
 		}
 	}
+}
+
+// awaitSameDatabase repeats requireSameDatabase until the deadline, for as long as only one pool may
+// have followed a failover.
+func (a *App) awaitSameDatabase(ctx context.Context, background *nines.DB, deadline time.Time) error {
+	if !time.Now().Before(deadline) {
+		return requireSameDatabase(ctx, a.db, background)
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+
+	var last error
+	for try := 0; ; try++ {
+		_, err := connbudget.Await(ctx, attemptTimeout, func(ctx context.Context) (any, error) {
+			if try > 0 {
+				if err := cmp.Or(reconnect(ctx, a.db), reconnect(ctx, background)); err != nil {
+					return nil, err
+				}
+			}
+			return nil, requireSameDatabase(ctx, a.db, background)
+		})
+		if _, final := errors.AsType[mismatch](err); err == nil || final || dialectOf(a.db).Permanent(err) {
+			return err
+		}
+
+		if last == nil {
+			a.log.Warn("ha: waiting for both pools to reach one master", "error", err)
+		}
+		if !errors.Is(last, errOtherServer) {
+			last = err
+		}
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
+			return fmt.Errorf("wait for the database: %w: %w", err, last)
+		}
+	}
+}
+
+// reconnect closes the idle connections of db, which would stay with a server that their name has
+// left, and requires that a new one reaches a master.
+func reconnect(ctx context.Context, db *nines.DB) error {
+	idle := db.Stats().Idle
+	if connbudget.KeepsNoneIdle(db) {
+		idle = connbudget.Size(db) // those of a pgxpool
+	}
+
+	for range idle {
+		conn, err := db.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		connbudget.Discard(conn)
+	}
+	return checkMaster(ctx, db.DB)
 }
 
 // checkMaster tests one connection. It discards one to a standby, which would stay there after a

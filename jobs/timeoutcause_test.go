@@ -34,7 +34,7 @@ func TestTimeoutBlamesOnlyThePoolOfTheBackgroundWork(t *testing.T) {
 
 	program := open()
 	background := open()
-	require.NoError(t, connbudget.Pair(t.Context(), program, background))
+	connbudget.Pair(program, background)
 	e := &env{db: program}
 
 	fill(program)

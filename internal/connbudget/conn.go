@@ -47,7 +47,7 @@ type Conn struct {
 
 	used   bool  // a statement has been sent since the connection was taken
 	unsent bool  // the first statement found the connection closed
-	dirty  bool  // a cleanup has failed
+	dirty  bool  // a cleanup has failed, or see Spoil
 	late   *call // the statement that its caller has given up, if any
 }
 
@@ -224,6 +224,9 @@ func (c *Conn) Release() {
 		c.offer()
 	}
 }
+
+// Spoil makes the end of this use close the session.
+func (c *Conn) Spoil() { c.dirty = true }
 
 // Discard ends the use of c and closes its session.
 func (c *Conn) Discard() {

@@ -103,6 +103,9 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 	return measuredSize(pool) > before
 }
 
+// KeepsNoneIdle reports whether Measure has found that db keeps no idle connection of its own.
+func KeepsNoneIdle(db any) bool { return measuredSize(Key(db)) > 0 }
+
 // measuredSize returns the number of connections that the pool behind key is known to have, or 0.
 func measuredSize(key any) int {
 	mu.Lock()

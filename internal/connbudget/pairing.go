@@ -2,6 +2,8 @@ package connbudget
 
 import (
 	"context"
+	"database/sql"
+	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/nilcheck"
 )
@@ -9,10 +11,10 @@ import (
 // A Pairing connects the handle of a program's pool with that of a pool for background work. Both
 // handles embed one. It has no exported method, so it adds nothing to their API.
 type Pairing struct {
-	background DB         // set in the program's handle
-	router     WriteNoter // set in the background handle if the program's belongs to a router
-
-	isBackground bool
+	background DB            // set in the program's handle
+	program    DB            // set in the background handle
+	router     Router        // set if this handle belongs to a router
+	standing   *atomic.Int32 // shared by both handles; see Standing
 }
 
 func (p *Pairing) ownPairing() *Pairing { return p }
@@ -25,27 +27,32 @@ type Pairable interface {
 	pairingHolder
 }
 
-// A WriteNoter is the driver connection of a handle from package dbrouter.
-type WriteNoter interface {
+// A Router is the driver connection of a handle from package dbrouter.
+type Router interface {
 	// NoteWrite makes the router's later reads see what the master has committed so far.
 	NoteWrite()
+	// MasterFault returns why logins to the master fail, or else whether it is read-only. It uses
+	// the results of the last probes, and does no I/O.
+	MasterFault() (readOnly bool, err error)
+	// MasterStats describes the master's pool. The statistics of a handle count calls instead.
+	MasterStats() sql.DBStats
 }
+
+// NoteRouter records the router of db, if the driver connection conn belongs to one.
+func NoteRouter(db Pairable, conn any) { db.ownPairing().router, _ = conn.(Router) }
+
+// RouterOf returns the router of db, or nil.
+func RouterOf(db any) Router { return pairingOf(db).router }
 
 // Pair moves the background work of all parts that use program to background. Call it before either
 // handle is in use.
-func Pair(ctx context.Context, program, background Pairable) error {
-	conn, err := program.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-
+func Pair(program, background Pairable) {
 	program.ownPairing().background = background
-	background.ownPairing().isBackground = true
-	return conn.Raw(func(c any) error {
-		background.ownPairing().router, _ = c.(WriteNoter)
-		return nil
-	})
+	background.ownPairing().program = program
+
+	standing := new(atomic.Int32)
+	program.ownPairing().standing = standing
+	background.ownPairing().standing = standing
 }
 
 // pairingOf returns the zero value for a handle that has no Pairing.
@@ -60,7 +67,7 @@ func pairingOf(db any) Pairing {
 func HasBackground(db any) bool { return pairingOf(db).background != nil }
 
 // IsBackgroundPool reports whether db is the second pool of another handle.
-func IsBackgroundPool(db any) bool { return pairingOf(db).isBackground }
+func IsBackgroundPool(db any) bool { return pairingOf(db).program != nil }
 
 // BackgroundOf returns the pool for the background work of db, which is db itself by default.
 func BackgroundOf[T any](db T) T {
@@ -81,7 +88,7 @@ func For[T any](ctx context.Context, db T) T {
 // noteWrite tells the program's router of a statement on the background pool db, as if the router
 // had run it. A worker or a new leader then reads from no replica that is behind its claim.
 func noteWrite(ctx context.Context, db DB) {
-	if router := pairingOf(db).router; router != nil && !IsHousekeeping(ctx) {
+	if router := RouterOf(pairingOf(db).program); router != nil && !IsHousekeeping(ctx) {
 		router.NoteWrite()
 	}
 }

@@ -185,8 +185,20 @@ func (p Pool) explain(err error) error {
 	return fmt.Errorf("the pool is full, or the database has not responded to a new connection: %w", err)
 }
 
+// Stats returns the statistics of DB, or the zero value if it reports none.
+func (p Pool) Stats() sql.DBStats { return stats(p.DB) }
+
+// Busy reports whether DB may have no connection to give. Unlike isFull, it counts a hidden limit.
+func (p Pool) Busy() bool {
+	size := Size(p.DB)
+	return size > 0 && p.Stats().InUse >= size
+}
+
 // stats returns the zero value if db reports none.
 func stats(db DB) sql.DBStats {
+	if router := RouterOf(db); router != nil {
+		return router.MasterStats()
+	}
 	if db, ok := db.(interface{ Stats() sql.DBStats }); ok {
 		return db.Stats()
 	}

@@ -95,6 +95,18 @@ func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 	return a, ok
 }
 
+// SuspectSilence starts a probe after a timeout, unless the pool is busy. A late statement does so by
+// itself, but pgx spends the timeout on the ping with which it tests an idle connection.
+func (p Pool) SuspectSilence() {
+	if p.Busy() {
+		return
+	}
+
+	b := p.ref()
+	defer b.unref()
+	b.scheduleProbe(p)
+}
+
 // scheduleProbe starts to probe the server, once and then for as long as a connection is parked.
 func (b *budget) scheduleProbe(pool Pool) {
 	mu.Lock()

@@ -38,6 +38,12 @@ func NotStarted(err error) bool {
 // PoolerLostServer reports whether err is PgBouncer's notice that it cannot connect to its server.
 func PoolerLostServer(err error) bool { return endedWith(err, "server login", "connect failed") }
 
+// PoolerFull reports whether err is PgBouncer's notice that it or its server has no room.
+func PoolerFull(err error) bool {
+	return endedWith(err, "no more connections", "connections exceeded", "query_wait_timeout",
+		"too many clients", "too many connections", "connection slots")
+}
+
 func endedWith(err error, texts ...string) bool {
 	e, ok := errors.AsType[stateError](err)
 	return ok && SessionEnded(e) && containsAny(e.Error(), texts...)

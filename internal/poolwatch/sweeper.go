@@ -1,0 +1,201 @@
+package poolwatch
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+const (
+	// A sweep keeps each connection for shortHold, so that the pool must give it another one. While
+	// some are read-only, it waits for those in use for longHold.
+	shortHold, longHold = 20 * time.Millisecond, 200 * time.Millisecond
+	// maxOpened bounds the connections that a sweep may open in order to reach all others.
+	maxOpened = 32
+)
+
+var errInconclusive = errors.New("the test has failed, but no login was refused")
+
+var readOnlySQL = map[dialect.Dialect]string{
+	dialect.Postgres: `current_setting('transaction_read_only')='on'`,
+	dialect.MySQL:    `@@read_only OR @@innodb_read_only`,
+}
+
+// A server is where one connection leads.
+type server struct {
+	id       string // "" if it is unknown
+	readOnly bool
+}
+
+// A sweeper moves one pool off a read-only server. While it knows no connection that takes writes,
+// it replaces only one for each test, so a database that is read-only on purpose keeps its sessions.
+type sweeper struct {
+	pool   connbudget.Pool
+	router connbudget.Router // nil for an ordinary pool
+
+	// These describe the last sweep.
+	mixed  bool // it has found both a master and a read-only server
+	failed bool // it has missed a connection, so a closed one might get no replacement
+
+	// A pgxpool hides its idle connections. It differs from a pool that keeps none by reusing them.
+	hidesIdle bool
+	mu        sync.Mutex // guards hidesIdle during a sweep, and recent
+	recent    []any
+}
+
+func newSweeper(db connbudget.DB, d dialect.Dialect) *sweeper {
+	// With the part of the health checks, both together park at most two connections.
+	return &sweeper{pool: connbudget.Pool{DB: db, Dialect: d, Part: "check"}, router: connbudget.RouterOf(db)}
+}
+
+// test asks the pool's next connection for its server.
+func (s *sweeper) test(ctx context.Context) (found server, err error) {
+	if s.router != nil {
+		if found.readOnly, err = s.router.MasterFault(); err != nil || found.readOnly {
+			return found, err
+		}
+	}
+
+	ctx, cancel := cpulag.WithTimeout(ctx, testTimeout)
+	defer cancel()
+	began := time.Now()
+
+	var queryErr error
+	err = s.pool.Do(ctx, func(c *connbudget.Conn) error {
+		found, queryErr = s.ask(ctx, c)
+		if found.readOnly && !s.failed && s.router == nil {
+			c.Spoil()
+		}
+		return queryErr
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		s.pool.SuspectSilence()
+	}
+	if err == nil || dialect.PoolerLostServer(err) {
+		return found, err
+	}
+
+	// MySQL's driver reports its own timeouts as broken connections, so a refusal must be prompt.
+	if errors.Is(err, queryErr) || time.Since(began) >= testTimeout/2 {
+		return found, errInconclusive
+	}
+	return found, err
+}
+
+func (s *sweeper) ask(ctx context.Context, c *connbudget.Conn) (found server, err error) {
+	s.noteReuse(c)
+
+	d := s.pool.Dialect
+	err = c.QueryRowContext(ctx, d.ServerQuery()+", "+readOnlySQL[d]).Scan(&found.id, &found.readOnly)
+	return found, err
+}
+
+func (s *sweeper) noteReuse(c *connbudget.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hidesIdle || !connbudget.KeepsNoneIdle(s.pool.DB) {
+		return
+	}
+
+	if session := c.PgxConn(); session != nil {
+		s.hidesIdle = slices.Contains(s.recent, session)
+		s.recent = append(s.recent[max(0, len(s.recent)-maxOpened):], session)
+	}
+}
+
+// sweep tests the available connections at once, and returns their servers. If the pool reaches a
+// master, it closes those that are read-only. first is the result of the preceding test.
+func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
+	if s.router != nil {
+		return nil
+	}
+	ctx, cancel := cpulag.WithTimeout(ctx, testTimeout)
+	defer cancel()
+
+	var hasMaster atomic.Bool
+	hasMaster.Store(!first.readOnly || s.mixed)
+
+	n := s.width(first)
+	results := make(chan *server, n)
+	for range n {
+		go func() { results <- s.visit(ctx, &hasMaster) }()
+	}
+
+	seen := map[bool]bool{first.readOnly: true}
+	for range n {
+		if result := <-results; result != nil {
+			found = append(found, *result)
+			seen[result.readOnly] = true
+		}
+	}
+
+	waitedForPool := ctx.Err() != nil && s.pool.Busy()
+	s.failed = len(found) < n && !waitedForPool
+	s.mixed = len(seen) == 2
+	return found
+}
+
+// visit tests one connection for a sweep. It returns nil if that fails.
+func (s *sweeper) visit(ctx context.Context, hasMaster *atomic.Bool) *server {
+	began := time.Now()
+	var found server
+	c, err := s.pool.Try(ctx, func(c *connbudget.Conn) (err error) {
+		c.NoPark = true // Parking would take the whole pool.
+		found, err = s.ask(ctx, c)
+		return err
+	})
+	if c == nil {
+		return nil
+	}
+	defer c.End(err)
+	if err != nil {
+		return nil
+	}
+
+	if !found.readOnly {
+		hasMaster.Store(true)
+	}
+	switch {
+	case !s.mixed:
+		_ = backoff.Sleep(ctx, shortHold)
+	case !found.readOnly:
+		_ = backoff.Sleep(ctx, max(shortHold, longHold-time.Since(began)))
+	}
+	if found.readOnly && hasMaster.Load() {
+		c.Spoil()
+	}
+	return &found
+}
+
+// width returns the number of connections that a sweep asks for.
+func (s *sweeper) width(first server) int {
+	if s.hidesIdle {
+		if first.readOnly || s.mixed {
+			return maxOpened
+		}
+		return connbudget.Size(s.pool.DB)
+	}
+
+	// A connection that is in constant use is never idle. It goes only to a caller that waits for
+	// it, and callers wait only at the pool's limit.
+	stats := s.pool.Stats()
+	room := stats.MaxOpenConnections - stats.OpenConnections
+	worthFilling := s.mixed && room <= maxOpened
+	reachesLimit := room <= 0 || worthFilling
+	if stats.MaxOpenConnections > 0 && stats.InUse > 0 && reachesLimit {
+		return stats.MaxOpenConnections
+	}
+
+	if first.readOnly {
+		return stats.Idle + 1 // Only a new connection follows the name.
+	}
+	return stats.Idle
+}

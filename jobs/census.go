@@ -37,14 +37,14 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 		}
 	}
 	s.opens = nil
-	turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, n, c.times.census)
+	turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.yielding.keeps(queue, c.kinds), n, c.times.census)
 	if err != nil || whole || !c.running || 4*countOpen(turns) > len(turns) || time.Now().Before(s.next) {
 		return turns, whole, err
 	}
 	began, changes := time.Now(), c.changes.Load()
 	newestID, err := c.store.Tenants().NewestID(ctx)
 	if err == nil {
-		turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, maxCensus, c.times.census)
+		turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.yielding.keeps(queue, c.kinds), maxCensus, c.times.census)
 	}
 	took := time.Since(began)
 	*s = census{
@@ -85,7 +85,7 @@ func (c *claimer) turnsFromCensus(ctx context.Context, queue string, r *rotation
 	if found {
 		i++
 	}
-	turns, err := c.store.Tenants().TurnsOf(ctx, queue, slices.Concat(tenants[i:], tenants[:i]), c.kinds)
+	turns, err := c.store.Tenants().TurnsOf(ctx, queue, slices.Concat(tenants[i:], tenants[:i]), c.yielding.keeps(queue, c.kinds))
 	s.note(turns)
 	s.usedAt = now
 	return turns, err

@@ -46,6 +46,7 @@ type claimer struct {
 	unknownOutcome bool                 // the last claim failed, but it may have committed
 	nextLostCheck  time.Time            // when to look for lost claims even without a failure
 	calls          overtaking
+	yielding       yielding
 	isolation
 }
 
@@ -70,6 +71,9 @@ func (c *claimer) openQueues() (open []string) {
 	rules := c.promoter.queueRules()
 	queues, _ := c.workers.serves()
 	for _, queue := range queues {
+		if len(c.yielding.keeps(queue, c.kinds)) == 0 {
+			continue
+		}
 		if !c.isThrottled(queue) && !rules.Paused(queue) && c.attempts.freeWorkers(queue) > 0 {
 			open = append(open, queue)
 		}
@@ -80,11 +84,12 @@ func (c *claimer) openQueues() (open []string) {
 // request returns a claim of up to limit jobs of a queue and tenant.
 func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim {
 	otherKinds := c.stats.latest().otherKinds
+	kinds := c.yielding.keeps(queue, c.kinds)
 	return store.Claim{
-		Owner: c.id, Node: c.nodeName(), Queue: queue, Kinds: c.kinds, Limit: limit,
+		Owner: c.id, Node: c.nodeName(), Queue: queue, Kinds: kinds, Limit: limit,
 		ClusterLimit: c.clusterLimits[queue], RateLimited: c.promoter.queueRules()[queue].RateMax > 0,
 		Tenant: turn.Tenant, TenantRate: turn.Limited,
-		OwnKindsOnly: otherKinds != nil && otherKinds[queue] < claimBatch,
+		OwnKindsOnly: otherKinds != nil && otherKinds[queue] < claimBatch && len(kinds) == len(c.kinds),
 	}
 }
 
@@ -158,6 +163,9 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 
 	if !c.liveness.holdsLease() {
 		return c.times.heartbeat, nil // the next accepted heartbeat wakes the loop
+	}
+	if err := c.findHealthyPeers(ctx); err != nil {
+		return 0, err
 	}
 	if wait, err := c.isolate(ctx); wait || err != nil {
 		return isolationPoll, err

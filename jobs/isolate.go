@@ -40,6 +40,10 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 	}
 	suspects, err := c.dueSuspects(ctx)
 	suspects = slices.DeleteFunc(suspects, func(s store.Suspect) bool {
+		queue, _ := store.SplitLane(s.Lane)
+		if len(c.yielding.keeps(queue, []store.Kind{{Name: s.Kind()}})) == 0 {
+			return true
+		}
 		return n.worst > unsuspected && max(n.worst, suspicionOf(s.Crashes)) == repeatSuspect
 	})
 	if err != nil || len(suspects) == 0 {

@@ -111,7 +111,7 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 	node := store.Node{
 		ID: l.id, Name: l.nodeName(), Host: truncateText(l.host, maxName),
 		Kinds: strings.Join(kinds, " "), Queues: strings.Join(queues, " "),
-		Scheduling: l.scheduling(), Working: len(kinds) > 0,
+		Scheduling: l.scheduling(), Working: len(kinds) > 0 && connbudget.StandingOf(l.db) == connbudget.Healthy,
 	}
 	sent, found, shortage := time.Now(), false, l.reserved.Shortage()
 	err := l.reserved.Do(ctx, func(s *store.Store) (err error) {

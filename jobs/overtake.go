@@ -52,13 +52,14 @@ func (c *claimer) startableCalls() (kinds []store.Kind) {
 	if !c.servesCalls() || c.callsLackWorkers() {
 		return nil
 	}
+	calls := c.yielding.keeps(defaultQueue, c.calls.kinds)
 	if c.calls.shared {
 		running := c.attempts.runningKinds() // A second call would only wait for the first.
-		return slices.DeleteFunc(slices.Clone(c.calls.kinds), func(kind store.Kind) bool {
+		return slices.DeleteFunc(slices.Clone(calls), func(kind store.Kind) bool {
 			return running[kind.Name] || c.calls.passed[kind.Name]
 		})
 	}
-	for _, kind := range c.calls.kinds {
+	for _, kind := range calls {
 		if c.attempts.dedicatedIsFree(kind.Name) {
 			kinds = append(kinds, kind)
 		}

@@ -115,7 +115,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		s.nodes = append(s.nodes, NodeInfo{
-			Node: n.Name, Host: n.Host, Scheduling: n.Scheduling, Working: n.Working,
+			Node: n.Name, Host: n.Host, Scheduling: n.Scheduling, Working: n.Working || n.Kinds != "",
 			Kinds: strings.Fields(n.Kinds), Queues: strings.Fields(n.Queues), Seen: fromMicros(n.SeenUS),
 		})
 	}

@@ -7,13 +7,14 @@ import (
 
 // Node is a row of nines_job_nodes: one process that runs a Runner.
 type Node struct {
-	ID                  string // identifies the process, and is the owner of its jobs
-	Name                string // its cluster ID, if it has one
-	Host                string
-	Kinds, Queues       string // separated by spaces
-	Scheduling, Working bool
-	Beat                int64 // the heartbeat counter; see also RaiseBeat
-	SeenUS, AgeUS       int64 // the time and the age of the last heartbeat
+	ID            string // identifies the process, and is the owner of its jobs
+	Name          string // its cluster ID, if it has one
+	Host          string
+	Kinds, Queues string // separated by spaces
+	Scheduling    bool
+	Working       bool  // it has workers, and their pool has not been refused lately
+	Beat          int64 // the heartbeat counter; see also RaiseBeat
+	SeenUS, AgeUS int64 // the time and the age of the last heartbeat
 }
 
 // Heartbeat writes a node's row and reports whether the row existed.

@@ -131,6 +131,9 @@ type Suspect struct {
 	limitMax int
 }
 
+// Kind returns the kind of the job.
+func (j Suspect) Kind() string { return j.key.Kind }
+
 // Suspects returns due suspects of the given kinds and queues, the least suspicious first.
 func (s Nodes) Suspects(ctx context.Context, queues []string, kinds []Kind) ([]Suspect, error) {
 	if len(queues) == 0 {

@@ -117,37 +117,53 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 	if s.router != nil {
 		return nil
 	}
-	ctx, cancel := cpulag.WithTimeout(ctx, testTimeout)
+
+	wait := testTimeout
+	if s.mixed && s.pool.Busy() {
+		wait = 2 * longHold // A full pool serves its callers in random order, so the last waits long.
+	}
+	waiting, cancel := cpulag.WithTimeout(ctx, wait)
 	defer cancel()
 
-	var hasMaster atomic.Bool
-	hasMaster.Store(!first.readOnly || s.mixed)
-
+	var seen roles
+	seen.add(first)
 	n := s.width(first)
 	results := make(chan *server, n)
 	for range n {
-		go func() { results <- s.visit(ctx, &hasMaster) }()
+		go func() { results <- s.visit(ctx, waiting, &seen) }()
 	}
-
-	seen := map[bool]bool{first.readOnly: true}
 	for range n {
 		if result := <-results; result != nil {
 			found = append(found, *result)
-			seen[result.readOnly] = true
 		}
 	}
 
-	waitedForPool := ctx.Err() != nil && s.pool.Busy()
+	waitedForPool := waiting.Err() != nil && s.pool.Busy()
 	s.failed = len(found) < n && !waitedForPool
-	s.mixed = len(seen) == 2
+	s.mixed = seen.mixed()
 	return found
 }
 
-// visit tests one connection for a sweep. It returns nil if that fails.
-func (s *sweeper) visit(ctx context.Context, hasMaster *atomic.Bool) *server {
-	began := time.Now()
+// roles records which kinds of server a sweep has met.
+type roles struct{ master, readOnly atomic.Bool }
+
+func (r *roles) add(s server) {
+	if s.readOnly {
+		r.readOnly.Store(true)
+	} else {
+		r.master.Store(true)
+	}
+}
+
+func (r *roles) mixed() bool { return r.master.Load() && r.readOnly.Load() }
+
+// visit tests one connection, if the pool gives it before waiting ends. It returns nil on failure.
+func (s *sweeper) visit(ctx, waiting context.Context, seen *roles) *server {
 	var found server
-	c, err := s.pool.Try(ctx, func(c *connbudget.Conn) (err error) {
+	c, err := s.pool.Try(waiting, func(c *connbudget.Conn) (err error) {
+		ctx, cancel := cpulag.WithTimeout(ctx, testTimeout)
+		defer cancel()
+
 		c.NoPark = true // Parking would take the whole pool.
 		found, err = s.ask(ctx, c)
 		return err
@@ -160,17 +176,13 @@ func (s *sweeper) visit(ctx context.Context, hasMaster *atomic.Bool) *server {
 		return nil
 	}
 
-	if !found.readOnly {
-		hasMaster.Store(true)
-	}
-	switch {
-	case !s.mixed:
-		_ = backoff.Sleep(ctx, shortHold)
-	case !found.readOnly:
-		_ = backoff.Sleep(ctx, max(shortHold, longHold-time.Since(began)))
-	}
-	if found.readOnly && hasMaster.Load() {
+	seen.add(found)
+	_ = backoff.Sleep(ctx, shortHold)
+	switch mixed := s.mixed || seen.mixed(); {
+	case mixed && found.readOnly:
 		c.Spoil()
+	case mixed:
+		_ = backoff.Sleep(ctx, longHold)
 	}
 	return &found
 }

@@ -111,13 +111,14 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 }
 
 // giveUp parks the connection of a late call, unless closing it costs nothing. Closing costs a
-// reserved connection its place in a full pool, and leaves a session waiting on MySQL.
+// reserved connection its place in a full pool, and leaves a session waiting on MySQL or a client in a
+// pooler. Without a Share, nothing would free a parked connection before a pgxpool is closed.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
 	k.failure = c.budget.lateError(ctx)
 
 	timedOut := ctx.Err() != context.Canceled
-	sessionWouldStay := timedOut && c.pool.Dialect == dialect.MySQL
+	sessionWouldStay := timedOut && (c.pool.Dialect == dialect.MySQL || c.budget.attended())
 	switch {
 	case c.NoPark || c.pool.Dialect == dialect.SQLite:
 		c.abort(k)

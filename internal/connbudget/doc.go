@@ -10,6 +10,7 @@
 // user has lost its rights; see Pool.RetryRefused.
 //
 // A program may have a second pool for all of this; see Pair. Pool and Join choose it by themselves.
+// Package poolwatch then looks after the first, and reports its Standing.
 //
 // # States of a connection
 //
@@ -64,6 +65,7 @@
 //  3. The caller may try one replacement beside it; see Pool.awaitRoom.
 //  4. A parked connection is closed when the server responds on another one and is not running
 //     the statement; see budget.probe. That also finds the cause that errors name.
+//     While a pooler accepts logins and queues statements, it stays; see budget.askPool.
 //  5. MySQL ends its own waits for tables; see LimitLockWait.
 //  6. A first statement that finds its connection closed is repeated; see Pool.Try.
 package connbudget

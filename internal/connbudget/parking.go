@@ -52,6 +52,18 @@ type parked struct {
 	since   time.Time // the time of that response, or else when the statement became late
 }
 
+// cancelable reports whether closing p costs nothing while the server responds.
+func (p *parked) cancelable() bool {
+	return p.reservation == "" && p.conn.pool.Dialect == dialect.Postgres
+}
+
+// attended reports whether the pool has a Share, whose end closes the parked connections.
+func (b *budget) attended() bool {
+	mu.Lock()
+	defer mu.Unlock()
+	return b.shares > 0
+}
+
 // park records a late call. A connection of the lane leaves that, so that it gets a replacement.
 func (b *budget) park(c *Conn, k *call, t task) *parked {
 	p := &parked{conn: c, call: k, task: t, since: time.Now()}

@@ -147,7 +147,7 @@ func (b *budget) probe(pool Pool) {
 	ctx := Housekeeping(context.Background())
 	suspects := slices.DeleteFunc(b.parkedNow(), func(p *parked) bool { return time.Since(p.call.sent) < listedAfter })
 
-	seen, poolWorks := askPool(ctx, pool)
+	seen, poolWorks := b.askPool(ctx, pool)
 	responded := poolWorks
 	if !responded {
 		seen, responded = b.askLane(ctx, pool)
@@ -171,23 +171,6 @@ func (b *budget) probe(pool Pool) {
 		b.reportSilence()
 		b.silence, b.reportSilence = context.WithCancel(context.Background())
 	}
-}
-
-func askPool(ctx context.Context, pool Pool) (activity, bool) {
-	done, err := pool.Admit(ctx)
-	if err != nil {
-		return activity{}, false
-	}
-	defer done()
-
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	c, err := pool.borrow(ctx)
-	if err != nil {
-		return activity{}, false
-	}
-	c.NoPark = true
-	return readActivity(ctx, c)
 }
 
 // askLane is for a pool that is full.
@@ -223,7 +206,7 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 		p.since = time.Now()
 
 		endsWithClient := p.reservation == "" && listed(seen.closable, p.call.query)
-		closable := all || endsWithClient
+		closable := all || endsWithClient || p.cancelable()
 		if p.running && !closable {
 			continue
 		}

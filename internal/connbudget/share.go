@@ -42,7 +42,14 @@ type Share struct {
 // Join returns a Share, which takes no connection before its first use. If minSize is not 0 and db
 // is smaller or does not report its size, the Share uses only what other parts have reserved.
 func Join(db DB, d dialect.Dialect, minSize int) *Share {
-	db = BackgroundOf(db)
+	return join(BackgroundOf(db), d, minSize)
+}
+
+// Attend makes the program's pool db park late statements until leave is called, as the Shares do
+// for its background pool.
+func Attend(db DB, d dialect.Dialect) (leave func()) { return join(db, d, 0).Close }
+
+func join(db DB, d dialect.Dialect, minSize int) *Share {
 	s := &Share{db: db, budget: budgetOf(db), minSize: minSize}
 	s.pool = Pool{DB: db, Dialect: d, Part: s, budget: s.budget}
 	s.ctx, s.cancel = context.WithCancel(Housekeeping(context.Background()))
@@ -54,7 +61,7 @@ func Join(db DB, d dialect.Dialect, minSize int) *Share {
 }
 
 // Close ends the Share. The last one returns the lane's connections to the pool, and closes those
-// that are parked.
+// that are parked, for which the Close method of a pgxpool would wait.
 func (s *Share) Close() {
 	defer s.releaseOwn()
 
@@ -72,7 +79,8 @@ func (s *Share) Close() {
 		b.reserved--
 	}
 	for _, p := range slices.Clone(b.parked) {
-		if b.shares == 0 && p.conn.inLane {
+		needsShare := p.conn.inLane || p.cancelable()
+		if b.shares == 0 && needsShare {
 			b.abortLocked(p)
 		}
 	}

@@ -47,6 +47,7 @@ type site struct {
 	poolSetup
 	t       *testing.T
 	dsn     string // of the first server
+	stop    func() // stops the newest worker
 	servers interface {
 		Addr(i int) string
 		Exec(i int, query string)
@@ -69,10 +70,10 @@ func onEachSetup(t *testing.T, replicas int, test func(*testing.T, *site)) {
 func newSite(t *testing.T, setup poolSetup, replicas int) *site {
 	if setup.driver == "mysql" {
 		servers := lab.MariaDB(t, replicas)
-		return &site{setup, t, servers.DSN(0), servers}
+		return &site{poolSetup: setup, t: t, dsn: servers.DSN(0), servers: servers}
 	}
 	servers := lab.Postgres(t, replicas)
-	return &site{setup, t, servers.URL(0), servers}
+	return &site{poolSetup: setup, t: t, dsn: servers.URL(0), servers: servers}
 }
 
 // A route stands for a name of the database, or for a proxy on one host.
@@ -151,8 +152,13 @@ func (s *site) worker(dsn, backgroundDSN string, prepare func(*ha.App)) *ha.App 
 	}
 
 	var running sync.WaitGroup
-	running.Go(func() { _ = app.Run(t.Context(), nines.Config{ShutdownTimeout: 3 * time.Second}) })
-	t.Cleanup(running.Wait)
+	ctx, cancel := context.WithCancel(t.Context())
+	running.Go(func() { _ = app.Run(ctx, nines.Config{ShutdownTimeout: 3 * time.Second}) })
+	s.stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(s.stop)
 	require.NoError(t, app.Node().WaitReady(timing.Context(t)))
 	return app
 }

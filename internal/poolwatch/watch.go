@@ -52,6 +52,7 @@ func Run(ctx context.Context, db connbudget.DB, d dialect.Dialect, log *slog.Log
 
 	w := &watch{program: newSweeper(db, d), masters: map[string]bool{}}
 	if paired {
+		defer connbudget.Attend(db, d)()
 		w.background = newSweeper(connbudget.BackgroundOf(db), d)
 	}
 

@@ -1,0 +1,118 @@
+package connbudget
+
+import (
+	"context"
+	"time"
+)
+
+// queueTimeout is how long a login shows that a pooler is alive.
+const queueTimeout = 30 * time.Second
+
+// An inquiry is a call of readActivity that is in flight.
+type inquiry struct {
+	sent   time.Time
+	cancel context.CancelFunc // closes its connection
+	done   chan struct{}
+
+	// These are valid once done is closed.
+	seen activity
+	ok   bool
+}
+
+// inquire starts an inquiry, or returns nil if the pool gives no connection within the timeout.
+func inquire(ctx context.Context, pool Pool, timeout time.Duration) *inquiry {
+	login, stop := context.WithTimeout(ctx, timeout)
+	defer stop()
+	c, err := pool.borrow(login)
+	if err != nil {
+		return nil
+	}
+	c.NoPark = true
+
+	q := &inquiry{sent: time.Now(), done: make(chan struct{})}
+	ctx, q.cancel = context.WithCancel(ctx)
+	go func() {
+		defer close(q.done)
+		q.seen, q.ok = readActivity(ctx, c)
+	}()
+	return q
+}
+
+func (q *inquiry) endsWithin(timeout time.Duration) bool {
+	select {
+	case <-q.done:
+		return true
+	case <-time.After(timeout):
+		return false
+	}
+}
+
+// askPool reads the server's activity on a connection of the pool.
+//
+// If a new connection logs in and then gets no response, a pooler is queueing the statements, as
+// during a pause. Closing connections cannot help then, and the pooler would keep their clients. So
+// askPool waits, and the probe with it. The inquiry may be on the pooler's connection to a lost
+// server, or the pooler may freeze, so a new one replaces it from time to time.
+func (b *budget) askPool(ctx context.Context, pool Pool) (activity, bool) {
+	done, err := pool.Admit(ctx)
+	if err != nil {
+		return activity{}, false
+	}
+	defer done()
+
+	isNew := stats(pool.DB).Idle == 0
+	q := inquire(ctx, pool, probeTimeout)
+	if q == nil {
+		return activity{}, false
+	}
+	defer func() { q.cancel() }()
+
+	for !q.endsWithin(probeTimeout) {
+		if !isNew || !b.canWaitInQueue(pool) {
+			return activity{}, false
+		}
+		if time.Since(q.sent) < inquiryInterval(pool) {
+			continue
+		}
+
+		next := inquire(ctx, pool, flushTimeout)
+		onlyBusy := pool.Busy() && time.Since(q.sent) < queueTimeout
+		if next != nil {
+			q.cancel()
+			q = next
+		} else if !onlyBusy && !closed(q.done) {
+			return activity{}, false
+		}
+	}
+	return q.seen, q.ok
+}
+
+// canWaitInQueue reports whether the parts still run, and leave a place for the next inquiry.
+func (b *budget) canWaitInQueue(pool Pool) bool {
+	size := Size(pool.DB)
+	mu.Lock()
+	defer mu.Unlock()
+
+	held := len(b.parked) + b.kept + (b.reserved - b.slots) + 1
+	hasRoom := size == 0 || held < size
+	return b.shares > 0 && hasRoom
+}
+
+// inquiryInterval is long while everything points to a pause: no connection has returned to the
+// pool, and its background pool shows that the server has not been lost.
+func inquiryInterval(pool Pool) time.Duration {
+	if !HasBackground(pool.DB) || stats(pool.DB).Idle > 0 {
+		return flushTimeout
+	}
+
+	background := budgetOf(BackgroundOf(pool.DB))
+	defer background.unref()
+	mu.Lock()
+	defer mu.Unlock()
+
+	wasSilent := background.cause == causeSilence && time.Since(background.causeAt) < longPark
+	if wasSilent || len(background.parked) > 0 {
+		return flushTimeout
+	}
+	return queueTimeout
+}

@@ -101,7 +101,7 @@ func TestPoolAddsFewClientsToAPausedPooler(t *testing.T) {
 		n.command("RESUME")
 
 		t.Logf("from %d to %d clients", before, after)
-		require.LessOrEqual(t, after, appConns+8)
+		require.LessOrEqual(t, after-before, appConns+int(pause/(30*time.Second)))
 		promptly(t, 3*time.Second, "the node works", n.works)
 	})
 }

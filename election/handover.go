@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/election/internal/core"
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // peerRequest is a request to another member's elector. It is a wire format. The response is "yes"
@@ -40,7 +41,7 @@ func (e *Elector) handlePeerRequest(_ context.Context, _ string, payload []byte)
 	}
 	switch req.Op {
 	case "ask":
-		if e.willing.Load() {
+		if e.willing.Load() && connbudget.StandingOf(e.cfg.DB) == connbudget.Healthy {
 			return []byte("yes"), nil
 		}
 		return []byte("no"), nil

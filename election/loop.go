@@ -200,7 +200,7 @@ func (l *loop) publishCandidacy() {
 // view translates the cluster's membership into the machine's view.
 func (l *loop) view() core.View {
 	m := l.e.cfg.Members
-	v := core.View{Me: m.ID()}
+	v := core.View{Me: m.ID(), Impaired: connbudget.StandingOf(l.e.cfg.DB) == connbudget.Refused}
 	var paused, draining []int
 	eligible := false
 	for i, id := range m.Alive() {

@@ -71,6 +71,9 @@ type View struct {
 	// Spare is set if an older candidate watches the holder and would take over first. This process
 	// then does not wait for the session lock. With HolderHealthy, it also reads the row less often.
 	Spare, HolderHealthy bool
+	// Impaired is set if this process can renew the lease, but its work cannot reach the database. It
+	// then leads only until another candidate is willing.
+	Impaired bool
 }
 
 func (v View) find(id string) (Member, bool) {

@@ -52,6 +52,11 @@ func (m *Lease) planHandover(now Now) []Action {
 		if len(m.handover.candidates) == 0 {
 			m.stepDown(now, "", m.handover.reason)
 		}
+	case m.view.Impaired:
+		if others := m.view.candidates(m.view.Me); len(others) > 0 && now.Mono >= m.nextOffer {
+			m.nextOffer = now.Mono + m.cfg.RenewInterval
+			m.handover = &handover{reason: "the application's pool is refused", candidates: others, optional: true}
+		}
 	default:
 		m.handover = m.lower.handover(now, m.cfg.StableFor)
 	}

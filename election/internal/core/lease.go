@@ -1,5 +1,7 @@
 package core
 
+import "time"
+
 // Lease is the state machine of an election that a row of the database decides. The names of rules
 // (Validity, Identity, T1 to T3, Quiet, Lapse, Unknown outcome) and guarantees (G1 to G3) are those
 // of "Leases and fencing" in docs/architecture.md. Package lease assigns the terms and fences
@@ -78,9 +80,10 @@ type Lease struct {
 	writtenOn string // Identity; the server run of the last write for grant or pending
 
 	// These fields serve a leader that gives up the lease.
-	handover *handover // nil unless grant is set
-	lower    lowerIDs
-	running  int // unfenced callbacks that have not returned, or notCounted
+	handover  *handover // nil unless grant is set
+	lower     lowerIDs
+	nextOffer time.Duration // when an impaired leader may ask the candidates again
+	running   int           // unfenced callbacks that have not returned, or notCounted
 }
 
 // NewLease returns a follower that has neither a view nor an observation of the row.

@@ -86,7 +86,7 @@ func (m *Lease) Next(now Now) time.Duration {
 	if m.handover.isSteppingDown() && !m.busy {
 		next = min(next, m.handover.deadline-now.Mono)
 	}
-	if wait := m.lower.untilStable(now, m.cfg.StableFor); wait > 0 && m.handover == nil {
+	if wait := m.lower.untilStable(now, m.cfg.StableFor); wait > 0 && m.handover == nil && !m.view.Impaired {
 		next = min(next, wait)
 	}
 	if p := m.predecessor; p != nil && !g.quiet.reached && p.nextAsk > now.Mono {

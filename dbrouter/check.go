@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/health"
 )
@@ -86,7 +87,7 @@ func (r *Router) CheckPool(ctx context.Context) error {
 	if t.dialect == dialect.SQLite || pool.InUse < pool.MaxOpenConnections {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkPoolTimeout)
+	ctx, cancel := cpulag.WithTimeout(ctx, checkPoolTimeout)
 	defer cancel()
 	if conn, err := t.master.db.Conn(ctx); err == nil {
 		_ = conn.Close()

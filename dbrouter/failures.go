@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -91,7 +92,7 @@ func (s *source) retryLogin(ctx context.Context) error {
 	}
 	if s.inRotation() { // do not delay the next probe for long
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, s.slack.Of(s.loginTimeout(probeTimeout)))
+		ctx, cancel = cpulag.WithTimeout(ctx, s.slack.Of(s.loginTimeout(probeTimeout)))
 		defer cancel()
 	}
 	return s.login(ctx)

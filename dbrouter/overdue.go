@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // minUpload is the allowance for a request up to which the time between two inquiries covers it.
@@ -56,7 +57,7 @@ func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 
 // activityOf asks about a call whose connection leads to server, which is empty if unknown.
 func (s *source) activityOf(ctx context.Context, server string, call probe.Call) probe.Activity {
-	ctx, cancel := context.WithTimeout(ctx, s.slack.Of(sqlconn.DialTimeout))
+	ctx, cancel := cpulag.WithTimeout(ctx, s.slack.Of(sqlconn.DialTimeout))
 	defer cancel()
 	select {
 	case s.inquiring <- struct{}{}:

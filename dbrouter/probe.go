@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // probeResult is a probe's report, checked against the master's history. It is immutable.
@@ -59,7 +60,7 @@ func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, 
 func (s *source) tryConns(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
 	for try := 0; ; try++ {
 		renewals := s.renewals.Load()
-		dial, cancel := context.WithTimeout(ctx, s.slack.Of(login))
+		dial, cancel := cpulag.WithTimeout(ctx, s.slack.Of(login))
 		conn, err := db.Conn(dial)
 		if err != nil && contextEnded(dial) {
 			timeout := context.DeadlineExceeded

@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/stretch"
@@ -150,7 +151,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	}
 	if d != dialect.SQLite {
 		c.InFlight, c.Connected, c.Refused = &s.inFlight, s.connected, s.noteLoginError
-		c.Margin = func() time.Duration { return s.slack.Of(responseMargin) }
+		c.Margin = func() time.Duration { return cpulag.Extend(s.slack.Of(responseMargin)) }
 		c.ResumeTimeout = func() time.Duration { return s.slack.Of(probeTimeout) }
 		c.Silent = s.noteSilence
 	}

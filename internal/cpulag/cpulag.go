@@ -51,7 +51,7 @@ func Delay() time.Duration {
 	if process.mu.TryLock() {
 		if now.Sub(process.readAt) >= readInterval {
 			process.readAt = now
-			process.delay.Store(int64(process.history.add(now, ReadQueue(), longestWaitLocked())))
+			process.delay.Store(int64(process.history.add(now, readQueue(), longestWaitLocked())))
 		}
 		process.mu.Unlock()
 	}
@@ -77,8 +77,7 @@ type Queue struct {
 	Procs   int // GOMAXPROCS
 }
 
-// ReadQueue returns the current Queue.
-func ReadQueue() Queue {
+func readQueue() Queue {
 	samples := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}, {Name: "/sched/gomaxprocs:threads"}}
 	metrics.Read(samples)
 	return Queue{Waiting: int(samples[0].Value.Uint64()), Procs: int(samples[1].Value.Uint64())}

@@ -18,6 +18,9 @@ func Allowance(delay time.Duration) time.Duration {
 	return waitsPerCall * delay
 }
 
+// Extend adds the Allowance for the current delay to d.
+func Extend(d time.Duration) time.Duration { return d + Allowance(Delay()) }
+
 // WithTimeout is like context.WithTimeout, but adds the Allowance for the delay of this process. A
 // peak can begin during the call, so the deadline moves if the delay has grown when it is reached.
 //

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // row holds values as text, by lower-case column name. NULL is the empty string.
@@ -45,7 +47,7 @@ func (r *run) rows(ctx context.Context, query string) ([]row, error) {
 	if r.failure != nil {
 		return nil, r.failure
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	ctx, cancel := cpulag.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	rows, err := fetch(ctx, r.conn, query)
 	switch {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -391,7 +392,7 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 	err := c.reset(ctx, stale)
 	if err == nil {
 		c.checked = began.UnixNano()
-	} else if c.limited && !c.dead() && time.Since(began) > silentPing {
+	} else if c.limited && !c.dead() && time.Since(began) > cpulag.Extend(silentPing) {
 		c.pool.Silent() // The call's deadline came before the watchdog.
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -150,7 +151,7 @@ func hasTimeLeft(ctx context.Context) bool {
 }
 
 func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
-	ctx, cancel := context.WithTimeout(WithTimeout(untracked(ctx), 0), DialTimeout)
+	ctx, cancel := cpulag.WithTimeout(WithTimeout(untracked(ctx), 0), DialTimeout)
 	defer cancel()
 	began := time.Now()
 	conn, err := c.dial(ctx)

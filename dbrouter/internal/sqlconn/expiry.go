@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -60,7 +61,7 @@ func (c *Conn) silentTimeout(ctx context.Context, query string) error {
 	}
 	timeout := e.timeout
 	e.timeout = 0
-	ctx, cancel := context.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
+	ctx, cancel := cpulag.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
 	if !e.expired(ctx, c.base) || !sqlscan.EndsSilently(query) {
 		return nil

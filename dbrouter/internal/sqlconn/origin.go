@@ -9,6 +9,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // programPrefixes start the errors in which database/sql and pgx pass on the failure of a Scanner
@@ -86,7 +88,7 @@ func (c *Conn) survives(ctx context.Context, unlessGalera bool) bool {
 	if c.session == "" || c.abandoned.Load() || ctx.Err() != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
+	ctx, cancel := cpulag.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
 	session, err := describeSession(ctx, c.base, "CONNECTION_ID()")
 	galera := false

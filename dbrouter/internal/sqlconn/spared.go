@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 
 	"github.com/nines-go/nines/dbrouter/internal/queries"
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // CancelBusy is like CancelAll(ErrHung), but spares the transactions that have no call in flight.
@@ -50,7 +51,7 @@ func (t *guardedTx) resume(call *Call) error {
 	}
 
 	c := t.conn
-	ctx, cancel := context.WithTimeout(call, c.pool.ResumeTimeout())
+	ctx, cancel := cpulag.WithTimeout(call, c.pool.ResumeTimeout())
 	defer cancel()
 	var err error
 	abandoned := c.run(ctx, func() { err = ping(ctx, c.base) })

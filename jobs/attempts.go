@@ -53,6 +53,23 @@ func (s *attemptSet) add(e *execution, lossesBeforeClaim int) {
 	}
 }
 
+// hold records that the pacer delays an attempt.
+func (s *attemptSet) hold(e *execution) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.held = true
+}
+
+// resume ends the delay, which does not count as a part of the attempt.
+func (s *attemptSet) resume(e *execution) {
+	now := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.held = false
+	e.startDelay += now.Sub(e.began)
+	e.began = now
+}
+
 // release frees the worker of an attempt.
 func (s *attemptSet) release(e *execution) {
 	s.mu.Lock()
@@ -175,7 +192,7 @@ func (s *attemptSet) summary() (n attemptSummary) {
 	defer s.mu.Unlock()
 	for _, e := range s.running {
 		n.worst = max(n.worst, e.suspicion)
-		if time.Since(e.began) < s.times.isolation {
+		if e.held || time.Since(e.began) < s.times.isolation {
 			n.recent, n.recentSuspect = true, n.recentSuspect || e.suspicion > unsuspected
 		}
 	}
@@ -199,6 +216,9 @@ func (s *attemptSet) findStuck() (stuck []*execution) {
 	now := time.Now()
 	s.mu.Lock()
 	for _, e := range s.running {
+		if e.held {
+			continue
+		}
 		if timeout := e.worker.opts.Timeout; e.overrun.since.IsZero() && timeout > 0 && now.Sub(e.began) > timeout {
 			e.overrun.since = e.began.Add(timeout)
 		} else if e.overrun.since.IsZero() && e.ctxErr() != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -30,7 +31,7 @@ type claimer struct {
 
 	// runCtx is the parent of the workers' contexts. It outlives the claim loop during Shutdown.
 	runCtx context.Context
-	// start runs a claimed job. Run starts a goroutine for it, and Step runs it in place.
+	// start runs a claimed job. Run passes it to the pacer, and Step runs it in place.
 	start func(context.Context, *execution)
 	kinds []store.Kind
 	// running is set by Run. Step must leave no ready job, so it remembers nothing about the table.
@@ -113,7 +114,7 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
-	ctx, cancel := context.WithTimeout(connbudget.WithTask(c.runCtx, "claim"), c.times.queryTimeout)
+	ctx, cancel := cpulag.WithTimeout(connbudget.WithTask(c.runCtx, "claim"), c.times.queryTimeout)
 	jobs, wait, err := c.store.Claims().Claim(ctx, req)
 	cancel()
 
@@ -136,6 +137,8 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 	}
 	for i, e := range attempts {
 		c.usedDedicated = c.usedDedicated || e.dedicated
+		hasDeadline := e.attempt == 1 && jobs[i].DeadlineUS > 0
+		e.punctual = e.dedicated || hasDeadline || req.RateLimited || req.TenantRate || e.suspicion > unsuspected
 		c.start(contexts[i], e)
 	}
 	return jobs, err

@@ -198,8 +198,8 @@ func (c *fakeMember) TryBroadcast(topic string, payload []byte) {
 	}
 }
 
-// A stalled node that the cluster reports dead loses its job at once, and its later writes are
-// rejected.
+// With RescueSilentNodes, a stalled node that the cluster reports dead loses its job at once. Its
+// later writes are rejected.
 func TestEvictedNodeCannotRecordResults(t *testing.T) {
 	t.Parallel()
 	for _, completing := range []bool{false, true} {
@@ -212,7 +212,10 @@ func TestEvictedNodeCannotRecordResults(t *testing.T) {
 func testEvictedNode(t *testing.T, b *testbed, completing bool) {
 	w := &fakeCluster{}
 	a := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("a") })
-	c := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("c") })
+	c := b.runner(func(cfg *jobs.Config) {
+		cfg.Cluster = w.join("c")
+		cfg.RescueSilentNodes = true
+	})
 	a.SetFastHeartbeat(time.Hour) // it is stalled, and does not refute the report
 	a.SetHeartbeat(time.Hour)
 	work := open(t, b.driver, b.dsn)

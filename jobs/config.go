@@ -70,7 +70,8 @@ type Config struct {
 	// Queues lists the queues that this process serves, and how many jobs of each it runs at once,
 	// up to 10,000. nil is {"default": 100}. [Runner.SetConcurrency] changes it later. Each
 	// function of [Runner.Every] and [Runner.Cron] has one more worker of its own, unless
-	// NoDedicatedWorkers is set.
+	// NoDedicatedWorkers is set. Jobs start more slowly while those of their kind make goroutines
+	// wait over 100 ms for a processor.
 	Queues map[string]int
 	// NoDedicatedWorkers makes the calls of [Runner.Every] and [Runner.Cron] use the workers of the
 	// queue "default", so that its number in Queues bounds them too. A call then takes the next
@@ -81,6 +82,11 @@ type Config struct {
 	// 1,000,000. Each node applies its own value, so configure all alike. A row lock serializes the
 	// claims of such a queue, which lowers throughput.
 	ClusterLimits map[string]int
+	// RescueSilentNodes takes over the jobs of a node about 0.7 s after the cluster has declared it
+	// failed, even if its process may still exist. By default, such a node keeps them for about
+	// 14 s. The option speeds up the recovery from a lost or frozen host, but a node that lacks CPU
+	// time then loses its healthy jobs too. Configure all nodes alike.
+	RescueSilentNodes bool
 	// Poll is how often the Runner looks for work that no message has announced. 0 is 1 s, and the
 	// minimum is 10 ms.
 	Poll time.Duration

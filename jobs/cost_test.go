@@ -179,7 +179,7 @@ func TestCostIsFlat(t *testing.T) {
 			}
 			return rows
 		}
-		_, err := s.Nodes().Heartbeat(ctx, store.Node{ID: "me"})
+		err := s.Nodes().Register(ctx, store.Node{ID: "me"})
 		require.NoError(t, err)
 		b.fillWaiting(0, 500)
 		few := measure()

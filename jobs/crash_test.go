@@ -35,7 +35,7 @@ func (b *testbed) stepOnce(r *jobs.Runner) []int64 {
 
 // abandon imitates a process that claims all ready jobs and dies. Its row stays.
 func (b *testbed) abandon(r *jobs.Runner, maxAttempts int) {
-	_, err := r.Store().Nodes().Heartbeat(b.t.Context(), store.Node{ID: "dead"})
+	err := r.Store().Nodes().Register(b.t.Context(), store.Node{ID: "dead"})
 	require.NoError(b.t, err)
 	_, _, err = r.Store().Claims().Claim(b.t.Context(), store.Claim{
 		Owner: "dead", Queue: "default", Limit: 100,

@@ -269,7 +269,7 @@ func TestMigrationYieldsToALongTransaction(t *testing.T) {
 func TestClaimMergesKindsByPriority(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
 		r, ctx := b.runner(nil), t.Context()
-		_, err := r.Store().Nodes().Heartbeat(ctx, store.Node{ID: "me"})
+		err := r.Store().Nodes().Register(ctx, store.Node{ID: "me"})
 		require.NoError(t, err)
 		for i, kind := range []string{"a", "a", "b'?", "foreign", "b'?", "a", "b'?"} {
 			_, err := r.Store().Inserts().Insert(ctx, store.NewJob{Kind: kind, Queue: "q", Priority: -i})

@@ -15,6 +15,7 @@ type nodeRecord struct {
 	beat   int64
 	since  time.Time // when this process first read that value of beat
 	report *deathReport
+	lapsed bool // its own side of the lease had run out at the last check
 }
 
 // deathReport records that a node has left the cluster's view. The cluster can be wrong, for
@@ -23,6 +24,7 @@ type deathReport struct {
 	beat      int64     // the node's heartbeat counter when it left the view
 	checks    int       // consecutive checks that found no new heartbeat
 	lastCheck time.Time // when checks was last incremented
+	doubted   bool      // see failureDetector.doubt
 }
 
 // reportChecks is the number of checks, at least half of times.fastHeartbeat apart, that confirm a
@@ -37,7 +39,7 @@ const reportChecks = 8
 //	          its heartbeat counter has not changed for times.lease.
 //	reported: As alive, but reportChecks checks without a heartbeat also make the node dead. It
 //	          becomes alive again when it rejoins the view or sends two heartbeats.
-//	dead:     findDead returns the node, and the rescuer evicts it.
+//	dead:     findDead returns the node, and the rescuer evicts it, unless it calls doubt.
 //
 // Silence counts against a node only while this process's own heartbeats succeed, so an outage of
 // the database evicts no node.
@@ -72,14 +74,17 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 		if now.Sub(own.renewed) > t.heartbeatTimeout() {
 			continue // this process cannot write either, so the database may be at fault
 		}
-		expired := min(now.Sub(rec.since), now.Sub(own.steadySince)) >= t.lease
+		silence := min(now.Sub(rec.since), now.Sub(own.steadySince))
+		expired := silence >= t.lease
+		rec.lapsed = silence >= t.lease-t.leaseMargin
 		// After a database failure, the other node may still be reconnecting.
 		if p := rec.report; p != nil && now.Sub(own.lastFailure) > t.heartbeatTimeout() {
 			unconfirmed = true
 			if now.Sub(p.lastCheck) >= t.fastHeartbeat/2 {
 				p.checks, p.lastCheck = p.checks+1, now
 			}
-			expired = expired || p.checks >= reportChecks
+			outwaited := p.doubted && rec.lapsed
+			expired = expired || p.checks >= reportChecks || outwaited
 		}
 		if expired {
 			dead = append(dead, n)
@@ -87,4 +92,15 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 	}
 	d.records, d.members = records, alive
 	return dead, unconfirmed
+}
+
+// onlyReported reports whether a node that findDead has returned still has its lease.
+func (d *failureDetector) onlyReported(id string) bool { return !d.records[id].lapsed }
+
+// doubt makes such a node reported again, so that its checks start over. They end early if its
+// lease does.
+func (d *failureDetector) doubt(id string) {
+	report := d.records[id].report
+	report.checks = 0
+	report.doubted = true
 }

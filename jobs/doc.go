@@ -33,9 +33,9 @@
 // # Crashes
 //
 // Each Runner writes heartbeats to the database. When they stop for 15 s, or for about 0.7 s after
-// [Config.Cluster] has lost the node, any other Runner returns the node's jobs to their queues. A
-// job that keeps crashing its process is delayed and started apart from other jobs. See
-// [StatePending] for the states of a job.
+// the process has ended and [Config.Cluster] has lost it, any other Runner returns the node's jobs
+// to their queues; see also [Config.RescueSilentNodes]. A job that keeps crashing its process is
+// delayed and started apart from other jobs. See [StatePending] for the states of a job.
 //
 // # Lifecycle
 //

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/duty"
 	"github.com/nines-go/nines/internal/health"
@@ -28,6 +29,8 @@ type env struct {
 	dbErrors errorLog
 	idle     idleness
 	duty     duty.Duty // the polls for schedules, dead nodes and statistics
+
+	rescueSilent bool // Config.RescueSilentNodes
 
 	// A locked table lets the heartbeats and the query of Check pass, so Check also reads these.
 	claiming, ticking, enqueuing health.Progress
@@ -65,7 +68,7 @@ var defaultTimes = times{
 
 // A stretched Runner keeps its lease, and takes over no job unless the cluster reports a death. The
 // timeouts that a test may have to wait for, as when it stops a Runner without a database, are only
-// a minute long.
+// a minute long. Its pacer sees no delay.
 func init() {
 	stretch.Register(func(r *Runner) {
 		t := &r.times
@@ -73,6 +76,7 @@ func init() {
 		t.leaseMargin, t.leave, t.lastTry = time.Minute, time.Minute, time.Minute
 		t.stuck, t.progress, t.census = time.Minute, time.Minute, time.Minute
 		r.store.IdleTimeout, r.store.BatchWait = stretch.Timeout, stretch.Timeout
+		r.measureTurn = func() cpulag.Turn { return cpulag.Turn{Queue: cpulag.TakeTurn().Queue} }
 	})
 }
 
@@ -136,7 +140,7 @@ func (e *env) loopUnless(
 ) {
 	failed := 0
 	for ctx.Err() == nil {
-		round, stop := context.WithTimeout(connbudget.WithTask(connbudget.Poll(ctx), op), e.times.queryTimeout)
+		round, stop := cpulag.WithTimeout(connbudget.WithTask(connbudget.Poll(ctx), op), e.times.queryTimeout)
 		wait, err := fn(round)
 		stop()
 		if ctx.Err() != nil {

@@ -33,9 +33,11 @@ type execution struct {
 	startedUS    int64
 	errorHistory string // the column errors; see history.go
 	args         string
-	dedicated    bool // it occupies the dedicated worker of its kind, and none of its queue
-	began        time.Time
-	startDelay   time.Duration // how long the job was due before the claim
+	dedicated    bool          // it occupies the dedicated worker of its kind, and none of its queue
+	punctual     bool          // a rule has chosen the time of its start, so the pacer must not delay it
+	held         bool          // the pacer delays its start; guarded by attemptSet.mu
+	began        time.Time     // the time of the claim, or the end of that delay
+	startDelay   time.Duration // how long the job was due before it began
 	cancel       context.CancelCauseFunc
 	completing   atomic.Bool // CompleteTx was called
 	savedInTx    atomic.Bool // SaveTx was called

@@ -72,6 +72,13 @@ func (x *executor) run(ctx context.Context, e *execution) {
 	}
 }
 
+// drop submits the result of an attempt whose context has ended before its start.
+func (x *executor) drop(ctx context.Context, e *execution) {
+	res := result{e: e}
+	res.classify(ctx.Err(), context.Cause(ctx))
+	x.submit(res)
+}
+
 // execute calls the worker and submits its result. All of the application's code for the attempt
 // runs here, under guard. That includes the methods of its error.
 func (x *executor) execute(ctx context.Context, e *execution) {

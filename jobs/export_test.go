@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -72,3 +73,6 @@ func (r *Runner) Idle() bool { return r.idle.covers(r.poll) }
 
 // ReadStats reads the cluster-wide part of Stats.
 func (r *Runner) ReadStats(ctx context.Context) error { return r.stats.readSnapshot(ctx) }
+
+// SetTurns replaces the pacer's measurements with fn.
+func (r *Runner) SetTurns(fn func() cpulag.Turn) { r.measureTurn = fn }

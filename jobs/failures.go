@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -70,7 +71,7 @@ func (f *failureReporter) reportOne(ctx, hookCtx context.Context) (found bool, e
 			return true, nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.times.heartbeatTimeout())
+	ctx, cancel := cpulag.WithTimeout(context.WithoutCancel(ctx), f.times.heartbeatTimeout())
 	defer cancel()
 	return true, f.store.Events().DropFailure(ctx, failure)
 }

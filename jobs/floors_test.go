@@ -43,7 +43,7 @@ func TestFloorsSkipDeadRowsAndKeepPriorities(t *testing.T) {
 			db := open(t, b.driver, b.dsn)
 			db.SetMaxOpenConns(1)
 			r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
-			_, err := r.Store().Nodes().Heartbeat(t.Context(), store.Node{ID: "me"})
+			err := r.Store().Nodes().Register(t.Context(), store.Node{ID: "me"})
 			require.NoError(t, err)
 			var want, got []int64
 			for _, priority := range []int{2, 1, 0, -1} {

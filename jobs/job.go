@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -54,7 +55,7 @@ func (j *Job[A]) Save(ctx context.Context, position any) error {
 	if !j.e.savedInTx.Load() && !j.e.completing.Load() {
 		return j.e.save(ctx, j.e.executor.store, position)
 	}
-	bounded, cancel := context.WithTimeout(ctx, j.e.executor.times.heartbeatTimeout())
+	bounded, cancel := cpulag.WithTimeout(ctx, j.e.executor.times.heartbeatTimeout())
 	defer cancel()
 	err := j.e.save(bounded, j.e.executor.store, position)
 	if err != nil && ctx.Err() == nil && bounded.Err() != nil {

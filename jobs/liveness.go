@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -36,13 +37,15 @@ type liveness struct {
 	wakeup                 signal // asks for a heartbeat now
 	wakeClaimer, wakeStats signal
 
-	mu    sync.Mutex // taken before attemptSet.mu
-	lease lease
+	mu     sync.Mutex // taken before attemptSet.mu
+	lease  lease
+	expiry *time.Timer // calls expire; nil outside run
 }
 
 // lease is this process's right to run the jobs that it has claimed.
 type lease struct {
-	expires time.Time // other nodes may take the jobs times.leaseMargin later
+	expires  time.Time // other nodes may take the jobs times.leaseMargin later
+	inFlight time.Time // when the heartbeat that awaits its response was sent, or zero
 
 	// The database accepted heartbeats without a gap from steadySince to renewed.
 	steadySince, renewed time.Time
@@ -70,16 +73,22 @@ func (l *liveness) holdsLease() bool {
 	return time.Now().Before(l.lease.expires)
 }
 
-// renew extends the lease after an accepted heartbeat. If evicted is set, another node had deleted
-// this process's row, so the running jobs may have been rescued and are cancelled.
-func (l *liveness) renew(sent time.Time, evicted bool) {
+// evicted ends the lease, because another node has deleted this process's row. The running jobs may
+// have been rescued, and are cancelled.
+func (l *liveness) evicted() {
+	l.log.Warn("jobs: another node declared this one dead; its running jobs are cancelled")
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lease.expires = time.Now()
+	l.attempts.leaseLost(ErrStale)
+}
+
+// renew extends the lease after an accepted heartbeat.
+func (l *liveness) renew(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	own, now := &l.lease, time.Now()
-	if evicted {
-		l.attempts.leaseLost(ErrStale)
-	}
-	if evicted || !now.Before(own.expires) {
+	if !now.Before(own.expires) {
 		l.wakeClaimer.send()
 		l.wakeStats.send()
 	}
@@ -90,17 +99,52 @@ func (l *liveness) renew(sent time.Time, evicted bool) {
 		}
 	}
 	own.expires, own.renewed, own.err = sent.Add(l.times.lease-l.times.leaseMargin), now, nil
+	own.inFlight = time.Time{}
+	if l.expiry != nil {
+		l.expiry.Reset(time.Until(own.expires))
+	}
 }
 
 // expire cancels the running jobs if the lease has run out. It keeps them if the heartbeat only
 // waits for a long transaction on SQLite. That stalls the heartbeats of all processes, so none of
-// them counts the time against this one.
+// them counts the time against this one. A starved process first gets the time to read a response.
 func (l *liveness) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !time.Now().Before(l.lease.expires) && !l.store.WaitsForWriter(l.lease.err) {
-		l.attempts.leaseLost(errLeaseExpired)
+	if time.Now().Before(l.lease.expires) || l.store.WaitsForWriter(l.lease.err) {
+		return
 	}
+
+	if wait := time.Until(l.lease.unreadUntil(cpulag.Delay(), l.times)); wait > 0 && l.expiry != nil {
+		l.expiry.Reset(wait)
+		return
+	}
+	l.attempts.leaseLost(errLeaseExpired)
+}
+
+// unreadUntil returns the time until which a process with the given delay may not have read the
+// response to a heartbeat that has renewed its lease. It is zero if there can be no such response.
+func (own lease) unreadUntil(delay time.Duration, t times) time.Time {
+	const waitsPerHeartbeat = 3
+	sentInTime := !own.inFlight.IsZero() && own.inFlight.Before(own.expires.Add(t.leaseMargin))
+	if !sentInTime || delay < cpulag.Starved {
+		return time.Time{}
+	}
+	return own.inFlight.Add(min(waitsPerHeartbeat*delay, t.lease-t.leaseMargin))
+}
+
+// beginHeartbeat records that a heartbeat is being sent, and returns the time.
+func (l *liveness) beginHeartbeat() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lease.inFlight = time.Now()
+	return l.lease.inFlight
+}
+
+func (l *liveness) setExpiry(timer *time.Timer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.expiry = timer
 }
 
 // heartbeat sends one heartbeat, which creates this process's row if it is missing. registered says
@@ -113,11 +157,29 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 		Kinds: strings.Join(kinds, " "), Queues: strings.Join(queues, " "),
 		Scheduling: l.scheduling(), Working: len(kinds) > 0 && connbudget.StandingOf(l.db) == connbudget.Healthy,
 	}
-	sent, found, shortage := time.Now(), false, l.reserved.Shortage()
-	err := l.reserved.Do(ctx, func(s *store.Store) (err error) {
-		found, err = s.Nodes().Heartbeat(ctx, node)
-		return err
+	shortage := l.reserved.Shortage()
+	l.reserved.SetUrgent(l.attempts.hasRunning())
+
+	err := l.reserved.Do(ctx, func(s *store.Store) error {
+		sent := l.beginHeartbeat()
+		found, err := s.Nodes().Heartbeat(ctx, node)
+		if err == nil && !found {
+			if registered { // The new row may be stored without a response, and would hide the eviction.
+				l.evicted()
+			}
+			err = s.Nodes().Register(ctx, node)
+		}
+		if err != nil {
+			return err
+		}
+
+		l.renew(sent)
+		if l.cluster != nil && node.Working && !l.rescueSilent {
+			l.reserved.ShowPresence(ctx, s, l.id)
+		}
+		return nil
 	})
+
 	if now := l.reserved.Shortage(); now != nil && shortage == nil {
 		l.log.Error("jobs: heartbeats have no connection of their own; raise MaxOpenConns", "error", now)
 	}
@@ -125,25 +187,25 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.lease.err = errors.Join(err, ctx.Err())
-		return err
+		l.lease.inFlight = time.Time{}
 	}
-	if registered && !found {
-		l.log.Warn("jobs: another node declared this one dead; its running jobs are cancelled")
-	}
-	l.renew(sent, registered && !found)
-	return nil
+	return err
 }
 
 // run sends heartbeats until ctx ends. registered says that the caller has sent the first.
 func (l *liveness) run(ctx context.Context, registered bool) {
 	expiry := time.AfterFunc(l.times.lease-l.times.leaseMargin, l.expire)
 	defer expiry.Stop()
+	l.setExpiry(expiry)
+	defer l.setExpiry(nil)
+
 	if registered {
 		l.awaitNextHeartbeat(ctx)
 	}
 	for failed := 0; ctx.Err() == nil; {
+		began := time.Now()
 		// A heartbeat gets a moment to finish, so that the row is not deleted beside it.
-		beatCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.times.heartbeatTimeout())
+		beatCtx, cancel := cpulag.WithTimeout(context.WithoutCancel(ctx), l.times.heartbeatTimeout())
 		unlink := context.AfterFunc(ctx, func() { _ = backoff.Sleep(beatCtx, l.times.fastHeartbeat); cancel() })
 		err := l.heartbeat(beatCtx, registered)
 		unlink()
@@ -159,7 +221,10 @@ func (l *liveness) run(ctx context.Context, registered bool) {
 			failed, registered = 0, true
 			l.dbErrors.clear("heartbeat")
 			l.dbErrors.expire(l.times.heartbeatTimeout())
-			l.awaitNextHeartbeat(ctx)
+			// In a starved process, even the shortest wait takes as long as another heartbeat.
+			if time.Since(began) < l.times.fastHeartbeat || cpulag.Delay() < cpulag.Starved {
+				l.awaitNextHeartbeat(ctx)
+			}
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -61,7 +62,7 @@ func (e *execution) latestProgress() *store.Progress {
 func (e *execution) writeProgress(ctx context.Context) error {
 	ctx = connbudget.OnProgramPool(connbudget.WithTask(ctx, fmt.Sprint("progress ", e.id)))
 	for p := e.latestProgress(); p != nil; p = e.latestProgress() {
-		attempt, cancel := context.WithTimeout(ctx, e.executor.times.heartbeatTimeout())
+		attempt, cancel := cpulag.WithTimeout(ctx, e.executor.times.heartbeatTimeout())
 		running, err := e.executor.store.Attempts().SaveProgress(attempt, e.fence(), *p)
 		cancel()
 		e.mu.Lock()

@@ -18,7 +18,7 @@ func TestBackgroundTransactionsObeyAReadOnlyDefault(t *testing.T) {
 	s := b.runner(func(cfg *jobs.Config) { cfg.DB = db }).Store()
 	ctx := connbudget.Housekeeping(t.Context())
 	write := func(tx *store.Store) error {
-		_, err := tx.Nodes().Heartbeat(ctx, store.Node{ID: "a"})
+		err := tx.Nodes().Register(ctx, store.Node{ID: "a"})
 		return err
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -123,7 +124,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 	}
 
 	if !changes.Empty() {
-		ctx, stop := context.WithTimeout(runCtx, r.times.record) // after a hard stop, settle only defers
+		ctx, stop := cpulag.WithTimeout(runCtx, r.times.record) // after a hard stop, settle only defers
 		if err := r.promoter.settle(connbudget.WithTask(ctx, "settle"), changes); err != nil && runCtx.Err() == nil {
 			r.reportError("release the next jobs", err)
 		}
@@ -143,7 +144,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 // gets one short try.
 func (r *recorder) retry(runCtx context.Context, op string, fn func(ctx context.Context) error) {
 	for n := 0; ; n++ {
-		ctx, stop := context.WithTimeout(context.WithoutCancel(runCtx), r.times.record)
+		ctx, stop := cpulag.WithTimeout(context.WithoutCancel(runCtx), r.times.record)
 		if runCtx.Err() != nil {
 			ctx, stop = context.WithTimeout(context.WithoutCancel(runCtx), r.times.lastTry)
 		}

@@ -22,8 +22,9 @@ import (
 //  2. The rescuer reads the rows of the other nodes once a second, or every 100 ms while it checks
 //     a node that has left the cluster's view. Silence counts only while the rescuer's own
 //     heartbeats succeed. A node is dead if its counter has not changed for a lease of 15 s, or for
-//     about 0.7 s after it left the cluster's view (failureDetector). A process that restarts with
-//     the same cluster ID deletes its predecessor's row as soon as it has a view of the cluster.
+//     about 0.7 s after it left the cluster's view (failureDetector) if its process shows no
+//     presence either (mayBeBusy). A process that restarts with the same cluster ID deletes its
+//     predecessor's row as soon as it has a view of the cluster.
 //  3. The rescuer evicts the dead node by deleting its row. The deletion compares the counter, so
 //     a heartbeat that arrives in between saves the node.
 //  4. A running job whose owner has no row is an orphan. judgeCrash decides for each orphan whether
@@ -36,9 +37,9 @@ import (
 // Concurrent rescuers are safe, because step 4 compares the job's owner and attempt number.
 //
 // The evicted node may in fact be alive. It cancels its workers 13 s after sending its last
-// accepted heartbeat, 2 s before its lease lets others evict it (but see liveness.expire for
-// SQLite), or when its next heartbeat finds its row deleted. Until they return, a job can run twice
-// at once. But every write of a worker also compares the owner and the attempt number
+// accepted heartbeat, 2 s before its lease lets others evict it (but see liveness.expire), or when
+// its next heartbeat finds its row deleted. Until they return, a job can run twice at once.
+// But every write of a worker also compares the owner and the attempt number
 // (execution.fence), so only the current attempt can record a result.
 //
 // The times above are those of defaultTimes.
@@ -94,6 +95,7 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	dead, unconfirmed := r.detector.findDead(nodes, alive, r.liveness.currentLease(), r.times, time.Now())
+	dead = slices.DeleteFunc(dead, func(n store.Node) bool { return r.mayBeBusy(ctx, n) })
 	wait := r.times.watch
 	if unconfirmed {
 		wait = min(wait, r.times.fastHeartbeat/2)
@@ -102,6 +104,25 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 		return wait, r.pollCancels(ctx)
 	}
 	return wait, errors.Join(r.evict(ctx, dead), r.rescue(ctx), r.pollCancels(ctx))
+}
+
+// mayBeBusy reports whether a silent node keeps its jobs until its lease ends, because its process
+// may still exist. A node cannot announce that it is busy: a peak can delay its very next heartbeat
+// by seconds.
+func (r *rescuer) mayBeBusy(ctx context.Context, n store.Node) bool {
+	if r.rescueSilent || !r.detector.onlyReported(n.ID) {
+		return false
+	}
+	// The port of a dead member refuses connections. Its lock can outlast it behind a pooler.
+	if c, ok := r.cluster.(interface{ Fate(id string) string }); ok && c.Fate(n.Name) == "dead" {
+		return false
+	}
+
+	if present, err := r.store.Nodes().IsPresent(ctx, n.ID); err == nil && !present {
+		return false
+	}
+	r.detector.doubt(n.ID)
+	return true
 }
 
 func (r *rescuer) otherNodes(ctx context.Context) ([]store.Node, error) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/duty"
 	"github.com/nines-go/nines/internal/lifecycle"
@@ -25,6 +26,7 @@ type Runner struct {
 	tenantQueues sync.Map             // the served queues in which this process has enqueued for a tenant
 	rotations    map[string]*rotation // by queue; the claimers of successive Steps share them
 	stepping     chan struct{}        // holds a token during a Step
+	measureTurn  func() cpulag.Turn   // for the pacer; only tests change it
 
 	// The services, which wire creates. Each Run or Step also has a claimer and a completer.
 	attempts   *attemptSet
@@ -78,12 +80,14 @@ func New(cfg Config) (*Runner, error) {
 		env: &env{
 			id: rand.Text(), db: cfg.DB, dialect: d, store: store.New(cfg.DB, d), cluster: cfg.Cluster,
 			log: cfg.Logger, poll: cfg.Poll, times: defaultTimes, duty: duty.Unshared{},
+			rescueSilent: cfg.RescueSilentNodes,
 		},
-		cfg:       cfg,
-		drain:     drainDeadline{reached: make(chan struct{})},
-		rotations: map[string]*rotation{},
-		stepping:  make(chan struct{}, 1),
-		workers:   newWorkerSet(cfg.Queues, cfg.NoWorkers),
+		cfg:         cfg,
+		measureTurn: cpulag.TakeTurn,
+		drain:       drainDeadline{reached: make(chan struct{})},
+		rotations:   map[string]*rotation{},
+		stepping:    make(chan struct{}, 1),
+		workers:     newWorkerSet(cfg.Queues, cfg.NoWorkers),
 	}
 	if defaultPace && cfg.Leader == nil {
 		r.duty = duty.Of(cfg.Cluster, cfg.DB, "jobs")
@@ -131,7 +135,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	// The goroutines stop in this order: the producers, which create and claim jobs; the workers;
 	// the completer; and last the support services. Heartbeats thus continue until all results are
 	// recorded.
-	var producers, workers, support sync.WaitGroup
+	var producers, support sync.WaitGroup
+	pacer := r.newPacer()
 	supportCtx, stopSupport := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSupport()
 	support.Go(func() { r.liveness.run(supportCtx, false) })
@@ -153,12 +158,8 @@ func (r *Runner) Run(ctx context.Context) error {
 		}
 	}
 	if _, kinds := r.workers.serves(); len(kinds) > 0 {
-		c := r.newClaimer(ctx, func(ctx context.Context, e *execution) {
-			workers.Go(func() {
-				growStack()
-				r.executor.run(ctx, e)
-			})
-		})
+		support.Go(func() { pacer.run(supportCtx) })
+		c := r.newClaimer(ctx, pacer.add)
 		c.running = true
 		r.warnOfDedicatedWorkers(len(c.calls.kinds))
 		producers.Go(func() { c.run(acceptCtx) })
@@ -181,7 +182,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		case <-drained:
 		}
 	})
-	workers.Wait()
+	pacer.workers.Wait()
 	close(drained)
 	close(r.executor.results)
 	completing.Wait()

@@ -11,11 +11,12 @@ import (
 )
 
 // A Runner is a set of services. Each owns one duty with its state, and none refers to the Runner.
-// An ordinary job passes through the first five in order:
+// An ordinary job passes through the first seven in order:
 //
 //	promoter         makes waiting jobs ready
 //	slotPromoter     does so for the jobs that wait for their schedule
 //	claimer          claims ready jobs for free workers
+//	pacer            holds back jobs that would overbook the processors
 //	executor         runs the workers
 //	completer        batches the results, and retries those of locked jobs
 //	recorder         writes the results

@@ -23,7 +23,7 @@ func TestStalledClaimReleasesItsJobs(t *testing.T) {
 		production, err := jobs.New(jobs.Config{DB: b.db()})
 		require.NoError(t, err)
 		s.IdleTimeout = production.Store().IdleTimeout
-		_, err = s.Nodes().Heartbeat(t.Context(), store.Node{ID: "stalled"})
+		err = s.Nodes().Register(t.Context(), store.Node{ID: "stalled"})
 		require.NoError(t, err)
 		err = s.InTx(t.Context(), func(tx *store.Store) error {
 			claimed, _, err := tx.Claims().Claim(t.Context(), store.Claim{

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 const (
@@ -89,7 +91,7 @@ func (p Pool) borrowInTurn(ctx context.Context) (*Conn, error) {
 			return p.borrow(ctx)
 		}
 
-		starving := t.setAfter(maxPoolWait, &t.starved)
+		starving := t.setAfter(cpulag.Extend(maxPoolWait), &t.starved)
 		c, err := p.borrow(ctx)
 		starving.Stop()
 		if err != nil {

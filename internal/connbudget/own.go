@@ -7,10 +7,10 @@ import "time"
 //
 // It is for a part whose statements go on while the commits of all others wait, as for a missing
 // standby. Those would otherwise take the whole lane and the rest of the pool.
-func (s *Share) KeepOwn() {
+func (s *Share) KeepOwn(on bool) {
 	mu.Lock()
 	defer mu.Unlock()
-	s.wantsOwn = true
+	s.wantsOwn = on
 }
 
 // retain reports whether s keeps c for its next statement. If not, the caller must end its use.

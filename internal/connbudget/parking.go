@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -169,7 +170,7 @@ func (b *budget) untilSilence(ctx context.Context) (_ context.Context, stop func
 	mu.Unlock()
 
 	ctx, cancel := context.WithCancel(ctx)
-	unlink := context.AfterFunc(silence, func() { time.AfterFunc(silenceGrace, cancel) })
+	unlink := context.AfterFunc(silence, func() { time.AfterFunc(cpulag.Extend(silenceGrace), cancel) })
 	return ctx, func() {
 		unlink()
 		cancel()

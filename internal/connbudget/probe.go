@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -177,7 +178,7 @@ func (b *budget) probe(pool Pool) {
 func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
 	select {
 	case c := <-b.idle:
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		ctx, cancel := cpulag.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		c.pool = pool
 		c.takenAt = time.Now()
@@ -191,7 +192,7 @@ func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
 // were any. It also closes the borrowed ones that are closable, and with all set, every other.
 func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool) {
 	if len(suspects) > 0 {
-		time.Sleep(probeInterval)
+		time.Sleep(cpulag.Extend(probeInterval))
 	}
 
 	mu.Lock()
@@ -244,7 +245,7 @@ func (b *budget) expire() {
 // flushIdle tries all idle connections of the pool and a further one at once, and closes those that
 // do not respond. Each would otherwise cost another statement its whole timeout.
 func flushIdle(ctx context.Context, pool Pool) {
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	ctx, cancel := cpulag.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -259,7 +260,7 @@ func flushIdle(ctx context.Context, pool Pool) {
 
 			c.NoPark = true
 			if _, err := c.ExecContext(ctx, `SELECT 1`); err == nil {
-				time.AfterFunc(probeTimeout, cancel)
+				time.AfterFunc(cpulag.Extend(probeTimeout), cancel)
 			}
 		})
 	}

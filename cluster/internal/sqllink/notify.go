@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -141,7 +142,7 @@ func (l *listener) receive(ctx context.Context, notified func(payload string), i
 			notified(payload)
 		}
 		cancel()
-		check, cancel := context.WithTimeout(ctx, statementTimeout)
+		check, cancel := cpulag.WithTimeout(ctx, statementTimeout)
 		healthy = ctx.Err() == nil && l.conn.Ping(check) == nil
 		cancel()
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -47,13 +48,13 @@ func (s *session) run(ctx context.Context, st *statement) (rows []row, err error
 	if s.share == nil {
 		s.share = connbudget.Join(t.db, t.dialect, minSharedSize)
 		if t.onBackgroundPool {
-			s.share.KeepOwn() // Links that stall on one node alone look like a partition.
+			s.share.KeepOwn(true) // Links that stall on one node alone look like a partition.
 		}
 	}
-	wait, cancel := context.WithTimeout(ctx, statementTimeout)
+	wait, cancel := cpulag.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	err = s.share.Do(wait, func(conn *connbudget.Conn) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+		ctx, cancel := cpulag.WithTimeout(ctx, statementTimeout)
 		defer cancel()
 		rows, err = t.run(ctx, conn, st)
 		return err
@@ -68,7 +69,7 @@ func (t *table) pool(loop string) connbudget.Pool {
 
 // connect takes a connection from the pool.
 func (t *table) connect(ctx context.Context) (*sql.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	ctx, cancel := cpulag.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	return connbudget.Connect(ctx, t.db)
 }

@@ -17,17 +17,21 @@ type Node struct {
 	SeenUS, AgeUS int64 // the time and the age of the last heartbeat
 }
 
-// Heartbeat writes a node's row and reports whether the row existed.
+// Heartbeat updates a node's row and reports whether the row exists. The statement has no arguments,
+// which would cost most drivers a second round trip.
 func (s Nodes) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
-	args := []any{n.Name, flag(n.Scheduling), flag(n.Working), n.Queues, n.ID}
 	changed, err := s.exec(ctx, `UPDATE nines_job_nodes
-		SET beat=beat+1, seen_us={now}, node=?, scheduling=?, working=?, queues=? WHERE id=?`, args...)
-	if err != nil || changed > 0 {
-		return changed > 0, err
-	}
-	return false, s.run(ctx, `INSERT INTO nines_job_nodes
+		SET beat=beat+1, seen_us={now}, node=`+s.quote(n.Name)+`, scheduling=`+number(flag(n.Scheduling))+
+		`, working=`+number(flag(n.Working))+`, queues=`+s.quote(n.Queues)+` WHERE id=`+s.quote(n.ID))
+	return changed > 0, err
+}
+
+// Register inserts a node's row.
+func (s Nodes) Register(ctx context.Context, n Node) error {
+	return s.run(ctx, `INSERT INTO nines_job_nodes
 		(node, scheduling, working, queues, id, host, kinds, beat, seen_us`+s.ifMySQL(`, legacy`, ``)+`)
-		VALUES (?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`, append(args, n.Host, n.Kinds)...)
+		VALUES (?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`,
+		n.Name, flag(n.Scheduling), flag(n.Working), n.Queues, n.ID, n.Host, n.Kinds)
 }
 
 // Beat returns the result of Attempts.Server and a node's heartbeat counter, or 0 if it has no row.

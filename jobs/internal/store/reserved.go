@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -17,6 +18,8 @@ type Reserved struct {
 	s          *Store
 	share      atomic.Pointer[connbudget.Share]
 	generation uint64 // of the pool at the last call
+	urgent     bool
+	presence   presence
 }
 
 // Reserved returns a Reserved, which takes its connection on first use.
@@ -35,6 +38,11 @@ func (r *Reserved) Replaced() bool { return r.generation != r.s.generation() }
 
 func (s *Store) generation() uint64 { return connbudget.Generation(connbudget.BackgroundOf(s.db)) }
 
+// SetUrgent sets whether jobs depend on the next calls of Do. The connection is then not shared with
+// other parts, if the pool can afford that or the process is starved. Each of their statements
+// would keep it for seconds in such a process.
+func (r *Reserved) SetUrgent(urgent bool) { r.urgent = urgent }
+
 // Do calls fn with the connection. If fn fails on a connection that was kept, Do calls it again.
 func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 	r.generation = r.s.generation()
@@ -46,6 +54,9 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 	if r.share.Load() == nil {
 		r.share.Store(connbudget.Join(r.s.db, r.s.d, 0))
 	}
+	worthKeeping := connbudget.HasBackground(r.s.db) || cpulag.Delay() >= cpulag.Starved
+	r.share.Load().KeepOwn(r.urgent && worthKeeping)
+
 	again := false
 	call := func(conn *connbudget.Conn) error {
 		err := fn(r.s.bind(conn))
@@ -63,6 +74,10 @@ func (r *Reserved) Close() {
 	if share := r.share.Swap(nil); share != nil {
 		share.Close()
 	}
+	if r.presence.file != nil {
+		_ = r.presence.file.Close()
+	}
+	r.presence = presence{}
 }
 
 func (s *Store) pool() connbudget.Pool {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -76,7 +77,7 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 
 	on, ok := s.on.(beginner)
 	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
-	idle := number(s.IdleTimeout / time.Second)
+	idle := number(s.idleTimeout() / time.Second)
 	switch {
 	case !ok:
 		return fn(s) // s is bound to a transaction
@@ -209,4 +210,10 @@ func (s *Store) lock(ctx context.Context, name string) error {
 func (s *Store) createLock(ctx context.Context, name string) error {
 	return s.run(ctx, `INSERT INTO nines_job_locks (name) VALUES (?) `+
 		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=name`, `ON CONFLICT DO NOTHING`), name)
+}
+
+// idleTimeout adds to IdleTimeout the time that a starved process needs between two statements.
+func (s *Store) idleTimeout() time.Duration {
+	const waitsPerStatement = 3
+	return s.IdleTimeout + waitsPerStatement*min(cpulag.Delay(), s.IdleTimeout)
 }

@@ -166,6 +166,11 @@ func (a *arbiter) evaluateLocked(now time.Time) *control.Verdict {
 	for i, c := range a.checks {
 		health[i] = c.Health()
 	}
+	if len(health) > 0 && a.roster.starvation.active && a.verdict.Load().Split() {
+		// Its peers have probably lost it because it is late. An idle one must not yield to it.
+		health = append(health, serving.Health{Faults: []string{CodeStarved}, Recent: []string{CodeStarved}})
+	}
+
 	v, do := a.roster.control.Decide(now, a.wasUnable, health)
 	a.verdict.Store(v)
 	if do.Announce {

@@ -104,3 +104,6 @@ var (
 	MemberReasons = memberReasons
 	NoCandidate   = noCandidate
 )
+
+// SetCPUDelay replaces the measure of the process's delay. Call it before Run.
+func (n *Node) SetCPUDelay(fn func() time.Duration) { n.roster.pause.cpuDelay = fn }

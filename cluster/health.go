@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/migrate"
 )
@@ -98,7 +99,11 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 			fmt.Sprintf("this node waits for %d members and has seen %d", n.cfg.MinMembers, n.roster.peakSize),
 			"start more nodes, or lower MinMembers")
 	}
-	if n.roster.paused {
+	delay := n.roster.pause.cpuDelay()
+	if n.roster.starvedLocked(delay) {
+		add(Amber, false, CodeStarved, cpulag.Describe(delay), cpulag.Remedy)
+	}
+	if n.roster.frozenLocked(delay) {
 		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if this persists, check that peers can reach this node's port")
 	}
 	if n.roster.self.Draining {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 var processStart = time.Now()
@@ -22,8 +23,9 @@ const pauseTick = membership.Tick
 //	paused  --- a peer confirms that this node is a member, no peer
 //	            exists, or the grace period has expired ---------> running
 //
-// While it is paused, the node is not ready and carries TagPaused. During the grace period, which
-// is the threshold plus one second, it marks no member as failed. Two invariants hold:
+// While it is paused, the node carries TagPaused, and is not ready unless its own work has caused
+// the pause (starvation.go). During the grace period, which is the threshold plus one second, it
+// marks no member as failed. Two invariants hold:
 //
 //   - Code that draws conclusions from silence first calls checkPauseLocked, because after a pause
 //     any goroutine may run before the tick loop.
@@ -31,15 +33,17 @@ const pauseTick = membership.Tick
 //     the pause count before they ask, and pass it to leavePaused.
 type pauseDetector struct {
 	clock     func() time.Duration
+	cpuDelay  func() time.Duration
 	threshold time.Duration
 	last      atomic.Int64 // the clock's reading at the start of the current interval
 	count     atomic.Int64
 }
 
 func newPauseDetector(threshold time.Duration, network Network) *pauseDetector {
-	p := &pauseDetector{threshold: threshold, clock: boottime}
+	p := &pauseDetector{threshold: threshold, clock: boottime, cpuDelay: cpulag.Delay}
 	if b, ok := network.(interface{ Boottime() time.Duration }); ok {
 		p.clock = b.Boottime
+		p.cpuDelay = noCPUDelay
 	}
 	p.reset()
 	return p
@@ -74,7 +78,8 @@ func (r *roster) tickPause() {
 	}
 	gap, r.unloggedPause = r.unloggedPause, 0
 	r.mu.Unlock()
-	if gap > 0 {
+
+	if starved := r.tickStarvation(); gap > 0 && !starved {
 		r.log.Warn("this process was paused; it is not ready until a peer has acknowledged it again", "pause", gap.Round(time.Millisecond))
 	}
 }
@@ -95,6 +100,7 @@ func (r *roster) enterPausedLocked(gap time.Duration) {
 	now := time.Now()
 	r.table.Resume(now, r.pause.threshold+time.Second)
 	r.paused = true
+	r.starvation.pause = gap
 	r.changeSelfLocked(func(in *membership.Info) { in.Tags[TagPaused] = now.UTC().Format(time.RFC3339Nano) })
 	r.dialNow.wake()
 	r.watchers.notify()
@@ -111,9 +117,13 @@ func (r *roster) leavePaused(pauses int64) {
 		r.paused = false
 		r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, TagPaused) })
 	}
+	starved := r.starvation.active
 	r.mu.Unlock()
-	if recovered {
+
+	if recovered && !starved {
 		r.log.Info("acknowledged again after the pause")
+	}
+	if recovered {
 		r.watchers.notify()
 	}
 }

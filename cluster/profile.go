@@ -96,5 +96,6 @@ func (n *Node) stretchTimeouts() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pause.threshold, r.cfg.Stretched = t.pause, true
+	r.pause.cpuDelay = noCPUDelay
 	r.resetLocked()
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/internal/control"
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // queuedCalls bounds the time that a call of discovery waits and runs, in units of a recent call.
@@ -118,7 +119,7 @@ func (r *registry) admits(id string) bool {
 // call calls fn when no other call of discovery is in flight. One timeout limits the call, and
 // also the wait and the call together unless the database is known to be slow.
 func (r *registry) call(ctx context.Context, fn func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, r.timeout())
+	ctx, cancel := cpulag.WithTimeout(ctx, r.timeout())
 	defer cancel()
 	select {
 	case r.sem <- struct{}{}:
@@ -126,7 +127,7 @@ func (r *registry) call(ctx context.Context, fn func(ctx context.Context) error)
 		return context.Cause(ctx)
 	}
 	defer func() { <-r.sem }()
-	ctx, cancel = context.WithTimeout(ctx, r.roster.timings.discovery)
+	ctx, cancel = cpulag.WithTimeout(ctx, r.roster.timings.discovery)
 	defer cancel()
 	began := time.Now()
 	err := fn(ctx)

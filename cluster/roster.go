@@ -54,7 +54,8 @@ type roster struct {
 	changed     map[string]struct{} // the members that have changed since the worker's last pass
 	selfChanged bool                // self has changed since the worker's last pass
 
-	paused        bool          // this process was paused, and has not recovered; see pause.go
+	paused        bool // this process was paused, and has not recovered; see pause.go
+	starvation    starvation
 	unloggedPause time.Duration // the length of a pause that has not been logged yet
 }
 

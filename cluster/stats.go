@@ -30,6 +30,10 @@ type Stats struct {
 	Backpressure  uint64 // posts that were refused or had to wait
 	Reconnections uint64
 
+	// CPUDelay is the longest that a goroutine has waited behind others for a processor in the last
+	// few seconds. From 0.5 s, the status has [CodeStarved].
+	CPUDelay time.Duration
+
 	// CertificateExpiry is when this node's certificate, or an authority of its chain, expires. It
 	// is zero without Config.TLS, and before Run.
 	CertificateExpiry time.Time
@@ -70,6 +74,7 @@ func (n *Node) Stats() Stats {
 		}
 	}
 	n.roster.mu.Unlock()
+	s.CPUDelay = n.roster.pause.cpuDelay()
 	in := n.messenger.inbox.Stats()
 	s.Handled, s.Waiting, s.Unhandled = in.Handled, in.Waiting, in.Dropped
 	s.Sent, s.Received, s.Events = n.messenger.sent.Load(), n.messenger.received.Load(), n.events.countsByKind()

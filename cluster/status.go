@@ -99,6 +99,7 @@ type Status struct {
 const (
 	CodeStarting    = "starting"     // the view has not settled
 	CodePaused      = "paused"       // this process was paused and awaits acknowledgement
+	CodeStarved     = "starved"      // this process has more work than CPU time
 	CodeDraining    = "draining"     // this node takes no new work
 	CodeDiscovery   = "discovery"    // discovery cannot be read or written
 	CodeKeyless     = "keyless"      // this node has no key, or a key of all zeros

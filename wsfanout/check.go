@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/serving"
 )
@@ -82,6 +83,7 @@ func (h *Hub) check() error {
 	if h.life.Closed() {
 		return ErrClosed
 	}
+	delay := cpulag.Delay()
 	h.proto.mu.Lock()
 	defer h.proto.mu.Unlock()
 	switch {
@@ -94,6 +96,8 @@ func (h *Hub) check() error {
 	case h.admission.suspended.Load():
 		return health.Failure(errors.New("wsfanout: the cluster node is not serving"),
 			"check the node's status; clients are sent to other nodes meanwhile")
+	case cpulag.Explains(delay, h.proto.pause.latest) && h.proto.pause.resumedWithin(2*time.Second, h.now()):
+		return health.Warning(errors.New("wsfanout: "+cpulag.Describe(delay)), cpulag.Remedy)
 	case h.proto.pause.resumedWithin(2*time.Second, h.now()):
 		return health.Failure(errors.New("wsfanout: process was paused a moment ago"),
 			"wait; if it happens again, look for swapping or a throttled CPU")
@@ -105,10 +109,11 @@ func (h *Hub) check() error {
 	stats := h.proto.node.Stats()
 	n := stats.Leaderless
 	failingOver := h.failover.observe(n, h.now())
+	outlastsPeak := h.failover.hadAllLeaders && delay >= cpulag.Starved
 	if n > 0 {
 		err := fmt.Errorf("wsfanout: %d of 1024 partitions have no leader", n)
 		const remedy = "wait for the failover; if it takes long, check the membership"
-		if failingOver {
+		if failingOver || outlastsPeak {
 			return health.Warning(err, remedy)
 		}
 		return health.Failure(err, remedy)

@@ -18,12 +18,14 @@ type pauseDetector struct {
 	started   bool // lastInput is set
 	lastInput time.Duration
 	resumedAt time.Duration // when the latest pause ended, or 0 if there has been none
+	latest    time.Duration // its length
 }
 
 // observe records an input. It returns the length of the pause that the input ends, or 0.
 func (d *pauseDetector) observe(now, threshold time.Duration) (pause time.Duration) {
 	if d.started && now-d.lastInput > threshold {
 		pause, d.resumedAt = now-d.lastInput, now
+		d.latest = pause
 	}
 	d.lastInput, d.started = now, true
 	return pause

@@ -56,6 +56,7 @@ func NewCollector(n Source, labels prometheus.Labels) prometheus.Collector {
 func statMetrics(t *prom.Table, s cluster.Stats) {
 	t.Gauge("links", "Connections to peers that work now.", float64(s.Links))
 	t.Gauge("gossip_health_score", "How much this process misses its own deadlines in gossip: 0 is well, 8 is the worst.", float64(s.HealthScore))
+	t.Gauge("cpu_delay_seconds", "How long goroutines wait for a processor. From 0.5, limit the work that computes at once, or add CPU.", s.CPUDelay.Seconds())
 	t.Counter("pauses_total", "Pauses of this process (stopped, or the machine slept) longer than the suspicion time.", float64(s.Pauses))
 	t.Counter("messages_sent_total", "Messages and answers given to links.", float64(s.Sent))
 	t.Counter("messages_received_total", "Messages and answers that links brought.", float64(s.Received))

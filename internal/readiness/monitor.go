@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/internal/serving"
@@ -125,6 +126,9 @@ func NewMonitor(node Node, checks []Check, log *slog.Logger) *Monitor {
 // the node's result, if there is a node, followed by those of the checks. If ctx belongs to a request
 // of a server that drains, the process is not ready, and a last result may say so.
 func (m *Monitor) Probe(ctx context.Context) (results []Result, ready bool) {
+	if cpulag.Delay() >= cpulag.Starved {
+		return m.run(ctx, 0, false) // Any wait could take longer than a load balancer allows.
+	}
 	return m.run(ctx, ProbeWait, false)
 }
 

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/health"
 )
 
@@ -72,15 +73,18 @@ func (r *runner) start(ctx context.Context, spacing time.Duration, advisory bool
 
 // run calls the check, and records its result or that it has not returned in time.
 func (r *runner) run(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
-	defer cancel()
 	// A check that observes its context gets a moment to return its own error.
-	abandon := time.AfterFunc(Timeout+Timeout/20, func() {
+	overdue, stop := cpulag.WithTimeout(ctx, Timeout+Timeout/20)
+	defer stop()
+	keep := context.AfterFunc(overdue, func() {
 		r.finish(health.Failure(fmt.Errorf("the check has not returned within %v", Timeout),
 			"check its dependency, and make the check observe its context"), 1)
 	})
+
+	ctx, cancel := cpulag.WithTimeout(ctx, Timeout)
+	defer cancel()
 	err := Safely(r.log, "check "+r.Name, func() error { return r.Run(ctx) })
-	if abandon.Stop() {
+	if keep() {
 		r.finish(err, 0)
 		return
 	}

@@ -38,6 +38,7 @@ type Table struct {
 	resumed      time.Time     // the end of this process's last pause
 	graceEnd     time.Time     // no member is failed before this time
 	watchAllLeft time.Duration // how much longer all members are watched
+	ownDelay     time.Duration // see SetOwnDelay
 }
 
 // New returns a table that holds only the local member.

@@ -20,6 +20,10 @@ func (t *Table) SetRoundTrip(to func(addr string) time.Duration) {
 	}
 }
 
+// SetOwnDelay records how much longer a round trip takes because this process lacks CPU time. No
+// member is failed for that time.
+func (t *Table) SetOwnDelay(delay time.Duration) { t.ownDelay = delay }
+
 // Timeouts returns the timeouts after which this node acts against a member. If the member is behind
 // the database, each grows once the statements take more than half of it.
 //
@@ -27,6 +31,8 @@ func (t *Table) SetRoundTrip(to func(addr string) time.Duration) {
 // database faster and fail it after the configured Fail.
 func (t *Table) Timeouts(e *Member) Timeouts {
 	to, trip := t.cfg.Timeouts, e.roundTrip
+	to.Fail += t.ownDelay
+	to.Link += t.ownDelay
 	if trip == 0 || !e.Database && !hostaddr.IsPlaceholder(e.Addr) && !hostaddr.IsPlaceholder(t.members[t.self].Addr) {
 		return to
 	}

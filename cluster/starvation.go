@@ -1,0 +1,51 @@
+package cluster
+
+import (
+	"time"
+
+	"github.com/nines-go/nines/internal/cpulag"
+)
+
+// starvation is the roster's record of a process that has more work than CPU time.
+//
+// Such a process is paused again and again. It distrusts its view as any paused one does, but it
+// stays ready, because its peers probably share the peak. For the same reason, it gives them more
+// time to respond.
+type starvation struct {
+	pause  time.Duration // the length of the latest pause
+	active bool          // the process was starved at the last tick
+}
+
+func noCPUDelay() time.Duration { return 0 }
+
+// frozenLocked reports whether the node is paused, and not because of the given delay.
+func (r *roster) frozenLocked(delay time.Duration) bool {
+	return r.paused && !cpulag.Explains(delay, r.starvation.pause)
+}
+
+func (r *roster) starvedLocked(delay time.Duration) bool {
+	pausedByWork := r.paused && !r.frozenLocked(delay)
+	return pausedByWork || delay >= cpulag.Starved
+}
+
+// tickStarvation adapts the failure timeouts, and logs when starvation begins or ends. It reports
+// whether the process is starved.
+func (r *roster) tickStarvation() bool {
+	delay := r.pause.cpuDelay()
+
+	r.mu.Lock()
+	r.table.SetOwnDelay(cpulag.Allowance(delay))
+	starved := r.starvedLocked(delay)
+	changed := starved != r.starvation.active
+	r.starvation.active = starved
+	r.mu.Unlock()
+
+	switch {
+	case changed && starved:
+		r.log.Warn("this process has more work than CPU time, so timeouts can expire beside a healthy database",
+			"delay", delay.Round(time.Millisecond), "remedy", cpulag.Remedy)
+	case changed:
+		r.log.Info("this process has enough CPU time again")
+	}
+	return starved
+}

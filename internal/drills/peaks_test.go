@@ -72,16 +72,23 @@ func withLimit(run func(*rig, func())) func(*rig, func()) {
 	}
 }
 
-// peak is like fault, for an overload that may delay all operations but the spared ones. One job on
+// peak returns the fault of an overload that may delay all operations but the spared ones. One job on
 // each node runs throughout, and another becomes due during it.
-func (r *rig) peak(name string, spared ...string) (end func()) {
+func (r *rig) peak(name string, spared ...string) laws.Fault {
 	r.enqueue(batch{Jobs: 1, Wait: long})
 	r.await(laws.Bound, func(h *laws.History) bool { return len(h.Select("batch start", "")) == len(r.nodes) })
 	r.enqueue(batch{Jobs: 1, Delay: brief})
 
 	all := slices.Concat(needPool, needBroker, []string{"leader", "proxy", "cache", "hit", "forward", "ready", "health"})
 	blocks := slices.DeleteFunc(all, func(op string) bool { return slices.Contains(spared, op) })
-	return r.fault(laws.Fault{Name: name, Peak: true, Blocks: blocks, Borrows: r.setup.maxSessions()})
+	return laws.Fault{Name: name, Peak: true, Blocks: blocks, Borrows: r.setup.maxSessions()}
+}
+
+// withSilence allows for a peak in which two nodes are silent for seconds. A third one cannot tell
+// that from a freeze, and takes over their topics without a copy. Subscribers must be told of that.
+func withSilence(f laws.Fault) laws.Fault {
+	f.Loses = append([]string{"outbox"}, nodeNames...)
+	return f
 }
 
 func (r *rig) enqueue(b batch) {
@@ -130,20 +137,29 @@ func busyLogins(r *rig, hold func()) {
 		addrs = []string{r.startBalancer()}
 	}
 
-	defer r.peak("logins")()
-	defer r.keepRunning(users*len(webNames), func(ctx context.Context, i int) {
+	login := func(ctx context.Context, i int) {
 		if !r.get(ctx, laws.Record{Node: "a client", Op: "login"}, addrs[i%len(addrs)], "/login") {
 			r.wait(time.Second)
 		}
-	})()
+	}
+
+	const lateUsers = 8
+	defer r.fault(withSilence(r.peak("logins")))()
+	defer r.keepRunning(lateUsers*len(webNames), login)()
+	subside := r.keepRunning((users-lateUsers)*len(webNames), login)
 	hold()
+	subside()
+
+	// The statements that start a job take longer than the height of the peak, at 3 s each. The late
+	// users keep the processors overbooked until then.
+	r.await(rigTimeout, func(h *laws.History) bool { return len(h.Select("batch start", "")) == 2*len(r.nodes) })
 }
 
 // thumbnails take a limited node 16 s, if it does nothing else.
 var thumbnails = batch{Jobs: 100, Delay: 2 * time.Second, Compute: 40 * time.Millisecond}
 
 func busyJobs(r *rig, _ func()) {
-	defer r.peak("jobs that compute", "leader")()
+	defer r.fault(r.peak("jobs that compute", "leader"))()
 	r.enqueue(thumbnails)
 	r.awaitBatches(rigTimeout)
 }
@@ -154,7 +170,7 @@ func wakingJobs(r *rig, _ func()) {
 	b.Jobs-- // The peak's long job has one of the workers.
 	b.Gather = true
 
-	defer r.peak("jobs that wake")()
+	defer r.fault(r.peak("jobs that wake"))()
 	r.enqueue(b)
 	r.awaitBatches(rigTimeout)
 }
@@ -174,7 +190,7 @@ func busyDatabase(r *rig, hold func()) {
 		release = func() { exec("ROLLBACK") }
 	}
 
-	defer r.peak("busy database", "leader")()
+	defer r.fault(r.peak("busy database", "leader"))()
 	defer r.keepRunning(1, func(context.Context, int) {
 		occupy()
 		r.wait(busy)
@@ -185,7 +201,7 @@ func busyDatabase(r *rig, hold func()) {
 }
 
 func publishFlood(r *rig, hold func()) {
-	end := r.peak("flood of publishes")
+	end := r.fault(r.peak("flood of publishes"))
 	finishers := []func(){r.nodes[0].begin("flood hub"), r.nodes[1].begin("flood hub")}
 	hold()
 	for _, finish := range finishers {

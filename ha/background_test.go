@@ -314,3 +314,17 @@ func TestPoolsBeyondTheServersLimitAreLoggedOnce(t *testing.T) {
 	require.Contains(t, <-warnings, fmt.Sprintf("nodes=2 per_node=%d allowed=%d", allowed/2+8, allowed))
 	require.Empty(t, warnings)
 }
+
+func TestMutexIsReleasedWhileTheBackgroundPoolFails(t *testing.T) {
+	t.Parallel()
+	ctx := timing.Context(t)
+	driver, dsn := lab.Database(t)
+	background := newPool(t, driver, dsn)
+	app := open(t, newPool(t, driver, dsn), &ha.Options{BackgroundDB: background})
+	mutex := must(app.Mutex("m", &election.MutexOptions{TTL: 5 * time.Minute}))
+
+	require.NoError(t, background.Close())
+	stretch.Timeouts(mutex)
+	require.NoError(t, must(mutex.Lock(ctx)).Unlock(ctx))
+	require.Empty(t, must(mutex.Owner(ctx)))
+}

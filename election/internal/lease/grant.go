@@ -103,7 +103,23 @@ func (g *Grant) Keep(ctx context.Context, valid func() bool, report func(sent co
 }
 
 // Release frees the mutex. The context of Keep must have ended.
-func (g *Grant) Release(ctx context.Context) error { return g.renewer.release(ctx, g) }
+func (g *Grant) Release(ctx context.Context) error {
+	err := g.renewer.release(ctx, g)
+	if err == nil || ctx.Err() != nil || !connbudget.HasBackground(g.Store.DB) {
+		return err
+	}
+
+	// The program's pool has acquired the mutex, and may still work. A node that can acquire but not
+	// release would keep its peers from every mutex that it uses.
+	s := New(g.Store.DB, g.Store.Dialect, g.Store.Name, g.Store.TTL)
+	s.Unpin()
+	s.noWAL.Store(g.Store.noWAL.Load())
+	s.strict.Store(g.Store.strict.Load())
+	if s.Release(connbudget.OnProgramPool(ctx), g.Term, g.Holder, "") != nil {
+		return err
+	}
+	return nil
+}
 
 // Close gives up the grant's share of the renewer and of the reserved connection. Call it once.
 func (g *Grant) Close() {

@@ -57,7 +57,7 @@ func openTable(ctx context.Context, db DB, counters *counters) (t *table, err er
 		return nil, err
 	}
 	if pool, ok := t.db.(interface{ Driver() driver.Driver }); ok { // the name may stand for any driver
-		t.libpq = fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver"
+		t.libpq = dialect.IsLibPQ(pool.Driver())
 	}
 	return t, migrate.Apply(ctx, t, ledgerName, Migrations())
 }

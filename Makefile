@@ -1,5 +1,6 @@
 # make test          install the test servers, then test the root module; RACE=1 adds the race detector
-# make test-all      make test and make test-system with the race detector, make check, cross-compilation
+# make test-all      make check, make test with the race detector, most of make test-system; it resumes unless FRESH=1
+# make test-release  all that a release needs, as root: hours; it resumes unless FRESH=1
 # make test-stalls   make test and the integration tests, with each test stopped for 3 s in every 10 s
 # make test-system   nested modules and integration tests, then whole programs: browsers, proxies, upgrades, a short soak, one drill, the documentation
 # make test-engines  test on every supported server, and with the newest dependencies and Go release
@@ -39,7 +40,7 @@ COMPARE ?= 1
 export GORACE ?= atexit_sleep_ms=0 halt_on_error=1
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
-.PHONY: test test-all test-stalls test-system test-engines check check-platforms bench chaos soak drills drills-proof drills-matrix fuzz setup setup-packages compile
+.PHONY: test test-all test-release test-stalls test-system test-engines check check-platforms bench chaos soak drills drills-proof drills-matrix fuzz setup setup-engines setup-packages compile
 
 setup:
 	./scripts/setup
@@ -49,9 +50,16 @@ test:
 	@$(MAKE) --no-print-directory $(if $(filter -j%,$(MAKEFLAGS)),,-j2) setup-packages compile
 	./scripts/test packages
 
-# CI=true makes a skipped server a failure. Every step runs, so that one run shows all failures.
-test-all:
-	@CI=true $(MAKE) --no-print-directory -k -j1 RACE=1 test test-system check check-platforms
+# CI=true makes a skipped server a failure.
+test-all: setup
+test-release: setup-engines
+test-all test-release:
+	@mkdir -p .cache/stages && ./scripts/plan $@ >.cache/stages/$@.plan
+	@CI=true exec ./scripts/stages $@ <.cache/stages/$@.plan
+
+setup-engines:
+	NINES_ENGINES=all ./scripts/setup
+	./scripts/setup-patroni
 
 setup-packages:
 	./scripts/setup packages
@@ -73,9 +81,7 @@ test-stalls: setup
 test-system: setup
 	./scripts/test integration system
 
-test-engines:
-	NINES_ENGINES=all ./scripts/setup
-	./scripts/setup-patroni
+test-engines: setup-engines
 	./scripts/test engines newest toolchain
 
 check:

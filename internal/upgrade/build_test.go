@@ -65,6 +65,15 @@ func releases(t *testing.T) []*version {
 // since returns the releases from the one with the given number on.
 func since(t *testing.T, number int) []*version { return releases(t)[number-1:] }
 
+// withPeers is like withEach for a test of a protocol, which opens no stored data. With
+// NINES_SCOPE=routine, it takes only the oldest and the newest of the releases.
+func withPeers(t *testing.T, releases []*version, test func(t *testing.T, old *version)) {
+	if os.Getenv("NINES_SCOPE") == "routine" && len(releases) > 2 {
+		releases = []*version{releases[0], releases[len(releases)-1]}
+	}
+	withEach(t, releases, test)
+}
+
 // withEach runs a test for each of the releases, in parallel.
 func withEach(t *testing.T, releases []*version, test func(t *testing.T, old *version)) {
 	for _, old := range releases {

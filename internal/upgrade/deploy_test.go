@@ -22,7 +22,7 @@ import (
 // web1, which is down for a while. The cluster is amber meanwhile, because the versions differ.
 func TestDeployScript(t *testing.T) {
 	t.Parallel()
-	withEach(t, since(t, 5), func(t *testing.T, old *version) {
+	withPeers(t, since(t, 5), func(t *testing.T, old *version) {
 		t.Run("upgrade", func(t *testing.T) { testDeploy(t, old, old, current, deployScript(t, current)) })
 		if old.number >= firstWithWait {
 			released := deployScript(t, old)

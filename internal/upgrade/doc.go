@@ -12,6 +12,7 @@
 // NINES_ENGINES=all on every engine that package lab can start. Tests of the protocols between
 // versions run with every release on PostgreSQL, and with one release in each dialect. Without that
 // setting, the slow rolling upgrades of the chat start only from the latest release, on PostgreSQL.
+// In make test-all, the tests that call withPeers run only with the oldest and the newest release.
 //
 // Most stored formats are covered by four steps of the fixture, each in its own process:
 //

@@ -9,7 +9,7 @@ import (
 // A node with SQLLinks joins a release over TCP, and the release still starts once the table exists.
 func TestSQLLinksBesideARelease(t *testing.T) {
 	t.Parallel()
-	withEach(t, releases(t), func(t *testing.T, old *version) {
+	withPeers(t, releases(t), func(t *testing.T, old *version) {
 		driver, dsn := lab.Database(t)
 		s := newScenario(t, old, "-driver", driver, "-dsn", dsn)
 		leader := s.start(old, "peers/lead")

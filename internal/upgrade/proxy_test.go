@@ -9,7 +9,7 @@ import (
 // A standby of one version forwards bodies, trailers and upgrades to a leader of the other.
 func TestProxy(t *testing.T) {
 	t.Parallel()
-	withEach(t, since(t, 3), func(t *testing.T, old *version) {
+	withPeers(t, since(t, 3), func(t *testing.T, old *version) {
 		for _, pair := range []struct{ leader, standby *version }{{old, current}, {current, old}} {
 			driver, dsn := lab.Database(t)
 			s := newScenario(t, old, "-driver", driver, "-dsn", dsn)

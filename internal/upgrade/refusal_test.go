@@ -6,7 +6,7 @@ import "testing"
 // take the verdict back.
 func TestWrongDeath(t *testing.T) {
 	t.Parallel()
-	withEach(t, releases(t), func(t *testing.T, old *version) {
+	withPeers(t, releases(t), func(t *testing.T, old *version) {
 		for _, order := range bothDirections(old) {
 			t.Run(order.first.name+" accuses", func(t *testing.T) {
 				s, outcome := newScenario(t, old), "rejoined"

@@ -17,7 +17,7 @@ func TestRollout(t *testing.T) {
 	ca := testca.New(t)
 	cert := ca.Issue(t, "node")
 	files := map[string]string{"ca.crt": ca.PEM, "node.crt": cert.PEM, "node.key": cert.KeyPEM}
-	withEach(t, releases(t), func(t *testing.T, old *version) {
+	withPeers(t, releases(t), func(t *testing.T, old *version) {
 		pairs := [][2]string{{"none", "send"}, {"keys", "accept"}, {"keys", "optional"}, {"tls", "optional"}}
 		if old.number >= 3 { // It has the steps in between too.
 			pairs = append(pairs, [2]string{"send", "accept"}, [2]string{"optional", "tls"})

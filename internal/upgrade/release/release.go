@@ -63,6 +63,9 @@ func (r Tree) Build(module, path string, sources ...string) error {
 
 // BuildIn is like Build with a go.work file, for a program that needs several modules.
 func (r Tree) BuildIn(workspace, module, path string, sources ...string) error {
+	kept := r.keptPath(module, sources)
+	copyProgram(kept, path)
+
 	overlay := path + ".overlay.json"
 	sources, err := r.writeOverlay(overlay, sources)
 	if err != nil {
@@ -73,8 +76,12 @@ func (r Tree) BuildIn(workspace, module, path string, sources ...string) error {
 	cmd := exec.Command("go", slices.Concat(args, buildflags.WithoutRace(), sources)...)
 	cmd.Dir = filepath.Join(r.Dir, module)
 	cmd.Env = append(cmd.Environ(), "GOWORK="+workspace, "GOFLAGS=")
-	_, err = output(cmd)
-	return err
+	if _, err := output(cmd); err != nil {
+		return err
+	}
+
+	copyProgram(path, kept)
+	return nil
 }
 
 // writeOverlay writes a file for go build -overlay, and returns the sources' names in the release.

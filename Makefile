@@ -8,8 +8,9 @@
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
 # make soak          a cluster under faults, as root: SEED=1 FOR=10m DB=postgres|mysql LINKS=tcp|fallback|sql NODES=5 RATE=4 FAULTS=regexp
-# make drills        every part through every event, on every setup, as root: CELLS=regexp PARALLEL=5 RUNS=1 SEED=1 RELEASE=current COMPARE=1
-# make drills-proof  the cells that must catch planted faults and those of releases: FAULTS=regexp RUNS=1 PARALLEL=5
+# make drills        each event and each setup once, as root: SEED=1 PARALLEL=n RUNS=1 RELEASE=current COMPARE=1 REPEAT=1
+#                    CELLS=regexp runs those cells; MATRIX=all runs every cell, and resumes unless FRESH=1
+# make drills-proof  the cells that must catch planted faults and those of releases: FAULTS=regexp RUNS=1 PARALLEL=n
 # make drills-matrix publish in docs all runs of the drills on the commit that ran last
 # make fuzz          every fuzz target for a minute
 
@@ -32,7 +33,10 @@ DB ?= postgres
 LINKS ?= tcp
 NODES ?= 5
 RATE ?= 4
-PARALLEL ?= 5
+# Two cells for each core. Each has servers of its own, so memory sets an upper bound.
+PARALLEL ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 6 ? 2 * cores : 12)))
+MATRIX ?= sample
+REPEAT ?= 1
 RELEASE ?= current
 COMPARE ?= 1
 # By default, a process with the race detector sleeps for a second when it exits, and a race in a
@@ -109,11 +113,12 @@ soak: setup
 		-seed $(SEED) -for $(FOR) -db $(DB) -links $(LINKS) -nodes $(NODES) -rate $(RATE) -faults '$(FAULTS)'
 
 # Without a package as its argument, go test prints each verdict at once. Debian has PgBouncer in /usr/sbin.
-run_drills = CI=true PATH="$$PATH:/usr/sbin" go -C internal/drills test -trimpath -vet=off -timeout=3h \
+run_drills = CI=true PATH="$$PATH:/usr/sbin" go -C internal/drills test -trimpath -vet=off -timeout=12h \
 	-parallel=$(PARALLEL) -runs=$(RUNS) -seed=$(SEED) -out='$(CURDIR)/.cache/drills'
 
 drills: setup
-	@$(run_drills) -run='^TestDrills$$' -cells="$$CELLS" -release=$(RELEASE) -compare=$(COMPARE)
+	@$(run_drills) -run='^TestDrills$$' -cells="$$CELLS" -release=$(RELEASE) -compare=$(COMPARE) \
+		-matrix=$(MATRIX) -repeat=$(REPEAT) -fresh=$(or $(FRESH),0)
 
 drills-proof: setup
 	@$(run_drills) -run='^TestFaultsAreCaught$$' -proof -faults="$$FAULTS"

@@ -8,7 +8,6 @@ import (
 	"log"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -19,14 +18,18 @@ import (
 
 	"github.com/nines-go/nines/internal/drills/laws"
 	"github.com/nines-go/nines/internal/drills/matrix"
+	"github.com/nines-go/nines/internal/drills/starvation"
 	"github.com/nines-go/nines/internal/lab"
 )
 
 // The flag -parallel of go test sets how many cells run at once.
 var (
 	pattern = flag.String("cells", `^pq/full-pool\+stall-4s$`, "a pattern for the cells, whose names are setup/event")
+	extent  = flag.String("matrix", sampleMatrix, "what an empty -cells runs: sample, or all, which resumes from the journal")
+	fresh   = flag.Bool("fresh", false, "do not resume from the journal")
+	repeat  = flag.Bool("repeat", false, "repeat a run once, alone, if the machine was starved")
 	runs    = flag.Int("runs", 1, "how often each cell runs")
-	seed    = flag.Uint64("seed", 1, "chooses the pairs of events")
+	seed    = flag.Uint64("seed", 1, "chooses the pairs of events and the sample")
 	version = flag.String("release", current, "the library's version: current, previous or a release's commit")
 	compare = flag.Bool("compare", false, "repeat each failed cell on the previous release")
 	out     = flag.String("out", "", "the directory for logs, histories and results; by default a temporary one")
@@ -64,41 +67,32 @@ func allCells() (cells []cell) {
 
 func TestDrills(t *testing.T) {
 	lab.Need(t, "database servers", nil)
-	selected, err := regexp.Compile(*pattern)
-	require.NoError(t, err, "CELLS must be a regular expression")
-	cells := slices.DeleteFunc(allCells(), func(c cell) bool { return !selected.MatchString(c.name()) })
-	if len(cells) == 0 {
-		t.Fatalf("no cell of seed %d matches %q: use names from docs/reliability.md, such as mysql/dump", *seed, *pattern)
+	require.Positive(t, *runs, "set RUNS to a positive number")
+	cells := selectCells(t)
+	p := &campaign{builder: &builder{dir: t.TempDir()}, commit: headCommit(), code: codeHash(workingTree), began: time.Now()}
+	fmt.Printf("%d cells, seed %d, commit %s\n", len(cells), *seed, p.commit)
+	defer p.conclude(t)
+
+	if *extent == wholeMatrix && *pattern == "" && *version == current && !*fresh {
+		cells = p.resume(t, journal(), cells, *runs)
+		fmt.Printf("%d runs are in the journal, and %d remain\n", p.earlier, len(cells))
+	} else {
+		cells = slices.Repeat(cells, *runs)
 	}
 
-	commit := headCommit()
-	fmt.Printf("%d cells, seed %d, commit %s\n", len(cells), *seed, commit)
-	b := &builder{dir: t.TempDir()}
 	for _, c := range cells {
-		b.prepare(t, c, *version)
+		p.builder.prepare(t, c, *version)
+	}
+	if codeHash(workingTree) != p.code {
+		p.code = "" // A file has changed during the builds.
 	}
 
-	for _, c := range slices.Repeat(cells, *runs) {
-		t.Run(c.name(), func(t *testing.T) {
-			if !c.event.alone {
-				t.Parallel()
-			}
-
-			o := c.run(t, b, *version, *version)
-			fmt.Printf("%-44s %s\n", c.name(), o.summary())
-			if *version == current && *out != "" {
-				require.NoError(t, matrix.Append(journal(), o.asRun(c, commit)))
-			}
-			if len(o.violations) == 0 {
-				return
-			}
-
-			t.Errorf("\n%s\nLogs: %s\nRepeat: make drills SEED=%d RELEASE=%s CELLS='^%s$'",
-				o.report(), o.dir, *seed, *version, regexp.QuoteMeta(c.name()))
-			if *compare && *version == current && !c.event.mixed {
-				t.Logf("On the previous release: %s", c.run(t, b, previous, previous).summary())
-			}
-		})
+	together(t, "first", cells, func(t *testing.T, c cell) { p.run(t, c, *repeat) })
+	for _, c := range p.starved {
+		t.Run("repeated/"+c.name(), func(t *testing.T) { p.run(t, c, false) })
+	}
+	if *compare && *version == current {
+		p.compare(t)
 	}
 }
 
@@ -107,6 +101,7 @@ type outcome struct {
 	dir        string
 	history    *laws.History // nil if the cell could not be run
 	violations []laws.Violation
+	machine    starvation.Reading
 }
 
 // run runs the cell in a subtest, at whose end its servers stop. Its files are below the label.
@@ -118,6 +113,9 @@ func (c cell) run(t *testing.T, b *builder, version, label string) (o outcome) {
 	require.NoError(t, os.MkdirAll(o.dir, 0o755))
 
 	t.Run(label, func(t *testing.T) {
+		stop := starvation.Watch()
+		defer func() { o.machine = stop() }()
+
 		r := &rig{t: t, setup: c.setup, builder: b, dir: o.dir, tested: version, version: version}
 		o.history = r.run(c.event)
 	})

@@ -50,6 +50,24 @@ func TestRepeatKeepsAFailureUntilAnotherCommitRuns(t *testing.T) {
 	require.ErrorContains(t, new(matrix.Results).Merge(journal), journal)
 }
 
+func TestResumedMatrixIsPublishedWhole(t *testing.T) {
+	journal := filepath.Join(t.TempDir(), "runs.jsonl")
+	for i, run := range []matrix.Run{
+		{Cell: "a/kill", Commit: "first", Code: "old"},
+		{Cell: "b/kill", Commit: "second", Code: "new", Broken: []string{"back"}},
+		{Cell: "c/kill", Commit: "third", Code: "new", Broken: []string{"back"}, Starved: true},
+		{Cell: "c/kill", Commit: "third", Code: "new"},
+	} {
+		run.Ended = time.Unix(int64(i), 0)
+		run.Stalls = map[string]time.Duration{}
+		require.NoError(t, matrix.Append(journal, run))
+	}
+
+	var results matrix.Results
+	require.NoError(t, results.Merge(journal))
+	require.Equal(t, "On commit third, 1 of 2 cells passed every run, and 1 failed; starved runs: 1", results.Summary())
+}
+
 func TestPictureShowsVerdictsAndTheLongestStall(t *testing.T) {
 	results := matrix.Results{Commit: "0123456789", Cells: map[string]matrix.Result{
 		"a/kill":       {Runs: 1, Stalls: map[string]float64{"jobs": 1.5}},

@@ -20,7 +20,12 @@ type Run struct {
 	Ended        time.Time
 	Broken       []string                 // the names of the violated laws
 	Stalls       map[string]time.Duration // nil if the run ended before it could be judged
+
+	Code    string `json:",omitempty"` // a hash of the library and the drills, if it is known
+	Starved bool   `json:",omitempty"` // the machine was starved, so the run is void
 }
+
+func (r Run) hasCode(code string) bool { return code != "" && r.Code == code }
 
 // Append adds a run to a journal. It is safe for concurrent use.
 func Append(journal string, run Run) error {
@@ -50,15 +55,33 @@ func readJournal(journal string) (runs []Run, err error) {
 	return runs, nil
 }
 
+// Recorded sums up, by cell, the runs of a journal that have the given Code.
+func Recorded(journal, code string) (map[string]Result, error) {
+	runs, err := readJournal(journal)
+	cells := map[string]Result{}
+	for _, run := range runs {
+		if run.hasCode(code) {
+			cells[run.Cell] = cells[run.Cell].with(run)
+		}
+	}
+	return cells, err
+}
+
 // A Result sums up the runs of one cell.
 type Result struct {
 	Runs     int                `json:"runs"`
-	Failures int                `json:"failures"`         // the runs that broke a law, or could not be judged
-	Broken   []string           `json:"broken,omitempty"` // the laws that any run has violated
-	Stalls   map[string]float64 `json:"stalls,omitempty"` // the longest of each part, in seconds
+	Failures int                `json:"failures"`          // the runs that broke a law, or could not be judged
+	Broken   []string           `json:"broken,omitempty"`  // the laws that any run has violated
+	Stalls   map[string]float64 `json:"stalls,omitempty"`  // the longest of each part, in seconds
+	Starved  int                `json:"starved,omitempty"` // the void runs, which count for nothing else
 }
 
 func (r Result) with(run Run) Result {
+	if run.Starved {
+		r.Starved++
+		return r
+	}
+
 	r.Runs++
 	if len(run.Broken) > 0 || run.Stalls == nil {
 		r.Failures++
@@ -99,7 +122,7 @@ func Load(file string) (*Results, error) {
 }
 
 // Merge counts the new runs of a journal. If its last run is new and on another commit, the runs on
-// that commit replace all results.
+// that commit or with the same code replace all results.
 func (r *Results) Merge(journal string) error {
 	runs, err := readJournal(journal)
 	if err != nil || len(runs) == 0 {
@@ -116,7 +139,8 @@ func (r *Results) Merge(journal string) error {
 	}
 
 	for _, run := range runs {
-		if run.Commit == r.Commit && run.Ended.After(r.Until) {
+		same := run.Commit == r.Commit || run.hasCode(last.Code)
+		if same && run.Ended.After(r.Until) {
 			r.Cells[run.Cell] = r.Cells[run.Cell].with(run)
 		}
 	}
@@ -151,8 +175,9 @@ func (r *Results) Save(file string) error {
 
 // Summary counts the cells by their verdicts.
 func (r *Results) Summary() string {
-	var passed, failed int
+	var passed, failed, starved int
 	for _, result := range r.Cells {
+		starved += result.Starved
 		if result.Failures > 0 {
 			failed++
 		} else if result.Runs > 0 {
@@ -166,6 +191,9 @@ func (r *Results) Summary() string {
 	text := fmt.Sprintf("On commit %.8s, %d of %d cells passed every run, and %d failed", r.Commit, passed, len(r.Cells), failed)
 	if missing := len(r.Cells) - passed - failed; missing > 0 {
 		text += fmt.Sprintf("; %d did not run", missing)
+	}
+	if starved > 0 {
+		text += fmt.Sprintf("; starved runs: %d", starved)
 	}
 	return text
 }

@@ -1,0 +1,177 @@
+package drills
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/drills/matrix"
+	"github.com/nines-go/nines/internal/drills/starvation"
+)
+
+// A campaign is one run of make drills.
+type campaign struct {
+	builder      *builder
+	commit, code string
+	began        time.Time
+
+	earlier       int      // the runs that were taken from the journal
+	failedEarlier []string // the cells of those that failed
+
+	mu      sync.Mutex
+	passed  int
+	failed  []cell
+	starved []cell // their first runs are void
+}
+
+// resume returns what the journal lacks of the given number of runs, and notes what it has.
+func (p *campaign) resume(t *testing.T, journal string, cells []cell, runs int) (missing []cell) {
+	recorded, err := matrix.Recorded(journal, p.code)
+	require.NoError(t, err, "delete the journal's damaged line, or all of it")
+
+	for _, c := range cells {
+		result := recorded[c.name()]
+		p.earlier += result.Runs
+		if result.Failures > 0 {
+			p.failedEarlier = append(p.failedEarlier, c.name())
+		}
+		for range runs - result.Runs {
+			missing = append(missing, c)
+		}
+	}
+	return missing
+}
+
+// together calls run for each cell, beside others if its event allows that, and waits for all.
+func together(t *testing.T, name string, cells []cell, run func(*testing.T, cell)) {
+	t.Run(name, func(t *testing.T) {
+		for _, c := range cells {
+			t.Run(c.name(), func(t *testing.T) {
+				if !c.event.alone {
+					t.Parallel()
+				}
+				run(t, c)
+			})
+		}
+	})
+}
+
+// void reports whether a run says more about the machine than about the library.
+func (o outcome) void(e event) bool {
+	return o.machine.Starved() && !e.limited && !slices.Contains(o.broken(), laws.Safe)
+}
+
+// run runs a cell and records its verdict. With mayRepeat, it leaves a void run for a repeat.
+func (p *campaign) run(t *testing.T, c cell, mayRepeat bool) {
+	o := c.run(t, p.builder, *version, *version)
+	run := o.asRun(c, p.commit)
+	run.Code = p.code
+	if t.Failed() { // The rig itself has failed, which a test cannot take back.
+		run.Stalls = nil
+	} else {
+		run.Starved = mayRepeat && o.void(c.event)
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if *version == current && *out != "" {
+		require.NoError(t, matrix.Append(journal(), run))
+	}
+
+	if run.Starved {
+		fmt.Printf("%-44s starved, to be repeated alone (%v; %s)\n", c.name(), o.machine, o.summary())
+		p.starved = append(p.starved, c)
+		return
+	}
+
+	fmt.Printf("%-44s %s (%v)\n", c.name(), o.summary(), o.machine)
+	if len(o.violations) > 0 {
+		t.Errorf("\n%s\nLogs: %s\nRepeat: make drills SEED=%d RELEASE=%s CELLS='^%s$'",
+			o.report(), o.dir, *seed, *version, regexp.QuoteMeta(c.name()))
+	}
+
+	if t.Failed() {
+		p.failed = append(p.failed, c)
+	} else if o.history != nil {
+		p.passed++
+	}
+}
+
+// compare runs the failed cells on the previous release. No other cell may be running.
+func (p *campaign) compare(t *testing.T) {
+	cells := cellsWhere(p.failed, func(c cell) bool { return !c.event.mixed })
+	for _, c := range cells {
+		p.builder.prepare(t, c, previous)
+	}
+
+	together(t, "compared", cells, func(t *testing.T, c cell) {
+		o := c.run(t, p.builder, previous, previous)
+		fmt.Printf("%-44s on the previous release: %s (%v)\n", c.name(), o.summary(), o.machine)
+	})
+}
+
+// conclude prints the totals, and fails the test if the journal had a failure.
+func (p *campaign) conclude(t *testing.T) {
+	if len(p.failedEarlier) > 0 {
+		t.Errorf("These cells have failed earlier with the same code: %s\nTheir logs and the journal are in %s.",
+			strings.Join(p.failedEarlier, " "), *out)
+	}
+
+	fmt.Printf("Runs: %d passed, %d failed, %d starved and repeated alone", p.passed, len(p.failed), len(p.starved))
+	if p.earlier > 0 {
+		fmt.Printf("; %d from the journal, with %d failed cells", p.earlier, len(p.failedEarlier))
+	}
+	fmt.Printf("; in %v\n", time.Since(p.began).Round(time.Second))
+}
+
+func TestStarvationExcusesNeitherSafeNorALimitedEvent(t *testing.T) {
+	starved := starvation.Reading{Pressure: 1}
+	late := []laws.Violation{{Law: laws.Back}}
+	unsafe := []laws.Violation{{Law: laws.Back}, {Law: laws.Safe}}
+
+	require.True(t, outcome{machine: starved}.void(event{}))
+	require.True(t, outcome{machine: starved, violations: late}.void(event{}))
+	require.False(t, outcome{violations: late}.void(event{}))
+	require.False(t, outcome{machine: starved, violations: unsafe}.void(event{}))
+	require.False(t, outcome{machine: starved, violations: late}.void(event{limited: true}))
+}
+
+func TestResumeRunsWhatIsMissingAndKeepsFailures(t *testing.T) {
+	journal := filepath.Join(t.TempDir(), "runs.jsonl")
+	for _, run := range []matrix.Run{
+		{Cell: "pgx/kill", Code: "new"},
+		{Cell: "pgx/cut", Code: "new", Broken: []string{laws.Back}},
+		{Cell: "pgx/cut", Code: "new"},
+		{Cell: "pq/kill", Code: "new", Broken: []string{laws.Back}, Starved: true},
+		{Cell: "pq/cut", Code: "old"},
+		{Cell: "pq/cut"},
+	} {
+		run.Stalls = map[string]time.Duration{}
+		require.NoError(t, matrix.Append(journal, run))
+	}
+
+	var cells []cell
+	for name := range strings.FieldsSeq("pgx/kill pgx/cut pq/kill pq/cut") {
+		cells = append(cells, cellNamed(t, name))
+	}
+	missing := func(p *campaign, runs int) (names []string) {
+		for _, c := range p.resume(t, journal, cells, runs) {
+			names = append(names, c.name())
+		}
+		return names
+	}
+
+	p := &campaign{code: "new"}
+	require.Equal(t, []string{"pq/kill", "pq/cut"}, missing(p, 1))
+	require.Equal(t, []string{"pgx/cut"}, p.failedEarlier)
+	require.Equal(t, []string{"pgx/kill", "pq/kill", "pq/kill", "pq/cut", "pq/cut"}, missing(p, 2))
+	require.Len(t, missing(&campaign{}, 1), len(cells), "unknown code matches no run")
+}

@@ -83,7 +83,7 @@ func main() {
 
 	opts := &ha.Options{}
 	if cfg.DriverName != "sqlite" {
-		// Heartbeats and polls get a pool of their own, so that busy handlers cannot stop them.
+		// Heartbeats and polls get a pool of their own, which the handlers cannot fill.
 		cfg.MaxOpenConns = 8
 		background := must(dbrouter.Open(ctx, cfg))
 		defer background.Close()

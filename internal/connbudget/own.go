@@ -2,11 +2,11 @@ package connbudget
 
 import "time"
 
-// KeepOwn lets Do keep a connection for s alone, whenever the lane has a spare one. The other parts
-// then have no spare, so it suits only a pool that the application cannot fill.
+// KeepOwn sets whether Do keeps a connection for s alone, whenever the lane has a spare one. The
+// other parts then have no spare, so it suits a pool that the application cannot fill.
 //
-// It is for a part whose statements go on while the commits of all others wait, as for a missing
-// standby. Those would otherwise take the whole lane and the rest of the pool.
+// It is for a part whose statements must go on while those of all others wait, as for a missing
+// standby or for a processor. Those would otherwise take the whole lane and the rest of the pool.
 func (s *Share) KeepOwn(on bool) {
 	mu.Lock()
 	defer mu.Unlock()

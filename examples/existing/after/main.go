@@ -26,8 +26,8 @@ func main() {
 	ctx := context.Background()
 	interval := must(time.ParseDuration(cmp.Or(os.Getenv("REPORT_INTERVAL"), "1m")))
 	s := &server{db: must(sql.Open("pgx", os.Getenv("DB"))), password: os.Getenv("PASSWORD")}
-	s.db.SetMaxOpenConns(16)
-	s.db.SetMaxIdleConns(16)
+	s.db.SetMaxOpenConns(10)
+	s.db.SetMaxIdleConns(10)
 	if s.password == "" {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}
@@ -35,8 +35,14 @@ func main() {
 		Addr: cmp.Or(os.Getenv("ADDR"), "localhost:8080"), Handler: s.routes(), ReadHeaderTimeout: 5 * time.Second,
 	}
 
+	// Heartbeats and polls get a pool of their own, which the handlers cannot fill.
+	background := must(sql.Open("pgx", os.Getenv("DB")))
+	background.SetMaxOpenConns(8)
+	background.SetMaxIdleConns(8)
+
 	// Both settings are optional. Without an address, the nodes talk through the database.
 	opts := &ha.Options{ClusterAddr: os.Getenv("CLUSTER_ADDR"), ClusterKey: os.Getenv("CLUSTER_KEY")}
+	opts.BackgroundDB = background
 	app := must(ha.Open(ctx, s.db, "notify", opts))
 	check(app.Migrate(ctx, func(ctx context.Context) error {
 		_, err := s.db.ExecContext(ctx, schema)

@@ -22,8 +22,8 @@ func main() {
 	ctx := context.Background()
 	interval := must(time.ParseDuration(cmp.Or(os.Getenv("REPORT_INTERVAL"), "1m")))
 	s := &server{db: must(sql.Open("pgx", os.Getenv("DB"))), password: os.Getenv("PASSWORD")}
-	s.db.SetMaxOpenConns(16)
-	s.db.SetMaxIdleConns(16)
+	s.db.SetMaxOpenConns(10)
+	s.db.SetMaxIdleConns(10)
 	if s.password == "" {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}

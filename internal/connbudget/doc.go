@@ -31,8 +31,9 @@
 //	borrowed  lane      The lane has too few, or a Share has waited.     Share.grow
 //	borrowed  lane      It may do what one of the lane was refused.      budget.replace
 //	borrowed  home      Its user sets Home.                              the caller of Reserve
-//	lane      own       A statement has succeeded after KeepOwn.         Share.retain
+//	lane      own       A statement succeeds after KeepOwn or SetUrgent. Share.retain
 //	own       lane      Its Share uses it or is closed.                  Share.takeOwn
+//	own       lane      Another Share needs it after SetUrgent.          budget.reclaim
 //	lane      pool      The lane has more than it needs.                 budget.keep, Share.Close
 //	lane      retired   Its database user has lost a right.              budget.replace
 //	retired   closed    It is released.                                  Conn.close

@@ -22,6 +22,7 @@ const (
 type lane struct {
 	idle     chan *Conn
 	shares   int
+	urgent   *Share    // see Share.SetUrgent
 	slots    int       // its reservations, which is the number of connections that it always keeps
 	kept     int       // its connections, idle or in use, but not parked
 	opening  int       // the requests to the pool that are in flight

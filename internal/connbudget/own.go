@@ -1,30 +1,64 @@
 package connbudget
 
-import "time"
+import (
+	"time"
 
-// KeepOwn sets whether Do keeps a connection for s alone, whenever the lane has a spare one. The
-// other parts then have no spare, so it suits a pool that the application cannot fill.
+	"github.com/nines-go/nines/internal/cpulag"
+)
+
+// crowded is a variable for the tests.
+var crowded = cpulag.Crowded
+
+// KeepOwn lets Do keep a connection for s alone, whenever the lane has a spare one. The other parts
+// then have no spare, so it suits only a pool that the application cannot fill.
 //
-// It is for a part whose statements must go on while those of all others wait, as for a missing
-// standby or for a processor. Those would otherwise take the whole lane and the rest of the pool.
-func (s *Share) KeepOwn(on bool) {
+// It is for a part whose statements go on while the commits of all others wait, as for a missing
+// standby. Those would otherwise take the whole lane and the rest of the pool.
+func (s *Share) KeepOwn() {
 	mu.Lock()
 	defer mu.Unlock()
-	s.wantsOwn = on
+	s.wantsOwn = true
+}
+
+// SetUrgent sets whether Do keeps a connection for s through a CPU peak, in which each statement of
+// another part would occupy it for seconds. Outside a peak, the others take it when they need it.
+func (s *Share) SetUrgent(urgent bool) {
+	mu.Lock()
+	defer mu.Unlock()
+	if b := s.budget; urgent && b.urgent == nil {
+		b.urgent = s
+	} else if !urgent && b.urgent == s {
+		b.urgent = nil
+	}
+}
+
+// reclaim returns the connection of the urgent Share to a lane that has no other, except in a peak.
+func (b *budget) reclaim() {
+	mu.Lock()
+	urgent := b.urgent
+	mu.Unlock()
+
+	if urgent != nil && len(b.idle) == 0 && !crowded() {
+		urgent.releaseOwn()
+	}
 }
 
 // retain reports whether s keeps c for its next statement. If not, the caller must end its use.
 func (s *Share) retain(c *Conn) bool {
+	size := Size(s.db)
 	mu.Lock()
 	defer mu.Unlock()
 
 	b := s.budget
-	wanted := s.wantsOwn && s.own == nil && s.ctx.Err() == nil
+	urgent := b.urgent == s && (b.waiting == 0 || crowded())
+	wanted := (s.wantsOwn || urgent) && s.own == nil && s.ctx.Err() == nil
 	fit := c.inLane && c.Usable() && !c.retired
 	// A slot stays empty while the server refuses connections. The others must then share this one,
 	// unless their own are parked.
 	othersHaveNone := b.waiting > 0 && b.kept < 2 && len(b.parked) == 0
-	if !wanted || !fit || b.slots < 2 || othersHaveNone {
+	canGrow := urgent && size == 0 && cpulag.Delay() >= cpulag.Starved
+	hasSpare := b.slots >= 2 && !othersHaveNone
+	if !wanted || !fit || !(hasSpare || canGrow) {
 		return false
 	}
 

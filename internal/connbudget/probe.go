@@ -176,6 +176,7 @@ func (b *budget) probe(pool Pool) {
 
 // askLane is for a pool that is full.
 func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
+	b.reclaim()
 	select {
 	case c := <-b.idle:
 		ctx, cancel := cpulag.WithTimeout(ctx, probeTimeout)

@@ -3,6 +3,8 @@ package connbudget
 import (
 	"context"
 	"time"
+
+	"github.com/nines-go/nines/internal/cpulag"
 )
 
 // queueTimeout is how long a login shows that a pooler is alive.
@@ -21,7 +23,7 @@ type inquiry struct {
 
 // inquire starts an inquiry, or returns nil if the pool gives no connection within the timeout.
 func inquire(ctx context.Context, pool Pool, timeout time.Duration) *inquiry {
-	login, stop := context.WithTimeout(ctx, timeout)
+	login, stop := cpulag.WithTimeout(ctx, timeout)
 	defer stop()
 	c, err := pool.borrow(login)
 	if err != nil {
@@ -42,7 +44,7 @@ func (q *inquiry) endsWithin(timeout time.Duration) bool {
 	select {
 	case <-q.done:
 		return true
-	case <-time.After(timeout):
+	case <-time.After(cpulag.Extend(timeout)):
 		return false
 	}
 }

@@ -64,6 +64,7 @@ func join(db DB, d dialect.Dialect, minSize int) *Share {
 // that are parked, for which the Close method of a pgxpool would wait.
 func (s *Share) Close() {
 	defer s.releaseOwn()
+	s.SetUrgent(false)
 
 	mu.Lock()
 	defer mu.Unlock()
@@ -219,6 +220,7 @@ func (s *Share) Take(ctx context.Context) (*Conn, error) {
 	}()
 
 	for late := false; ; {
+		b.reclaim()
 		select {
 		case err := <-s.grow(ctx, late):
 			return nil, err

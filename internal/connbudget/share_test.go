@@ -80,7 +80,7 @@ func TestOwnConnectionServesWhileOthersBlockAllTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, _ := plainPool(t, 8)
 		links, elector, runner := join(t, db), join(t, db), join(t, db)
-		links.KeepOwn(true)
+		links.KeepOwn()
 		exchange := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
@@ -116,7 +116,7 @@ func TestOwnConnectionIsSharedWhileTheLaneHasNoOther(t *testing.T) {
 		db, inner := plainPool(t, 8)
 		db.SetMaxIdleConns(0)
 		links, elector := join(t, db), join(t, db)
-		links.KeepOwn(true)
+		links.KeepOwn()
 		send := func(s *connbudget.Share) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()

@@ -58,6 +58,17 @@ func Delay() time.Duration {
 	return time.Duration(process.delay.Load())
 }
 
+// Crowded reports whether the process is starved, or so many goroutines wait that it may be. Unlike
+// Delay, it is true from the first moment of a peak, and also during a harmless burst.
+func Crowded() bool {
+	if simulated(time.Now()) {
+		return false
+	}
+	const many = 16 // for each processor
+	queue := readQueue()
+	return queue.Waiting >= many*queue.Procs || Delay() >= Starved
+}
+
 // Explains reports whether a delay accounts for a time in which a goroutine did not run. The
 // goroutine may have waited several times, and the runtime times only some of the waits.
 func Explains(delay, stall time.Duration) bool { return delay >= max(Noticeable, stall/4) }

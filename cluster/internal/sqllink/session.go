@@ -48,7 +48,7 @@ func (s *session) run(ctx context.Context, st *statement) (rows []row, err error
 	if s.share == nil {
 		s.share = connbudget.Join(t.db, t.dialect, minSharedSize)
 		if t.onBackgroundPool {
-			s.share.KeepOwn(true) // Links that stall on one node alone look like a partition.
+			s.share.KeepOwn() // Links that stall on one node alone look like a partition.
 		}
 	}
 	wait, cancel := cpulag.WithTimeout(ctx, statementTimeout)

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/connbudget"
-	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -38,9 +37,7 @@ func (r *Reserved) Replaced() bool { return r.generation != r.s.generation() }
 
 func (s *Store) generation() uint64 { return connbudget.Generation(connbudget.BackgroundOf(s.db)) }
 
-// SetUrgent sets whether jobs depend on the next calls of Do. The connection is then not shared with
-// other parts, if the pool can afford that or the process is starved. Each of their statements
-// would keep it for seconds in such a process.
+// SetUrgent sets whether jobs depend on the next calls of Do; see connbudget.Share.SetUrgent.
 func (r *Reserved) SetUrgent(urgent bool) { r.urgent = urgent }
 
 // Do calls fn with the connection. If fn fails on a connection that was kept, Do calls it again.
@@ -54,8 +51,7 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 	if r.share.Load() == nil {
 		r.share.Store(connbudget.Join(r.s.db, r.s.d, 0))
 	}
-	worthKeeping := connbudget.HasBackground(r.s.db) || cpulag.Delay() >= cpulag.Starved
-	r.share.Load().KeepOwn(r.urgent && worthKeeping)
+	r.share.Load().SetUrgent(r.urgent)
 
 	again := false
 	call := func(conn *connbudget.Conn) error {

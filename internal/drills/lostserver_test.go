@@ -45,12 +45,20 @@ func (r *rig) warmPooler(i int) {
 	}
 }
 
+// loseRelay also drops new connections. If the relay accepted them, the pooler's requests to cancel
+// would wait there for good, and fill its pool.
+func (r *rig) loseRelay() {
+	hole, err := r.relay.Vanish()
+	require.NoError(r.t, err)
+	r.t.Cleanup(hole.Close)
+}
+
 // loseMaster is like loseHost, behind a pooler that keeps running and accepts logins.
 func loseMaster(r *rig, hold func()) {
 	r.fault(silentConnections)
 	defer r.outage("lost master")()
 	r.warmPooler(0)
-	r.relay.Sever()
+	r.loseRelay()
 	hold()
 
 	r.movePooler(r.relay.Addr(), r.db.replacePrimary())
@@ -61,7 +69,7 @@ func loseMaster(r *rig, hold func()) {
 func loseReplica(r *rig, hold func()) {
 	defer r.fault(laws.Fault{Name: "lost replica"})()
 	r.warmPooler(1)
-	r.relay.Sever()
+	r.loseRelay()
 	hold()
 
 	r.movePooler(r.relay.Addr(), r.db.Addr(1))

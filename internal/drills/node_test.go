@@ -53,7 +53,7 @@ type node struct {
 	name              string
 	addr, clusterAddr string
 	link              *faultnet.Proxy // its path to the database; nil with SQLite
-	backgroundLink    *faultnet.Proxy // nil if both pools use link
+	backgroundLink    *faultnet.Proxy // bypasses any pooler; nil if both pools use link
 }
 
 type process struct {
@@ -80,7 +80,7 @@ func (r *rig) newNode(name string) *node {
 	}
 	n.link = r.listen(r.freeAddr(), target)
 	if r.separatePaths {
-		n.backgroundLink = r.listen(r.freeAddr(), target)
+		n.backgroundLink = r.listen(r.freeAddr(), r.db.Addr(0))
 	}
 	return n
 }
@@ -108,7 +108,7 @@ func (n *node) config() programConfig {
 	}
 	cfg.BackgroundDSN = cfg.DSN
 	if n.backgroundLink != nil {
-		cfg.BackgroundDSN = n.rig.source(n.backgroundLink.Addr())
+		cfg.BackgroundDSN = strings.Replace(n.rig.source(n.backgroundLink.Addr()), "/app0?", "/app?", 1)
 	}
 	if n.rig.setup.replica {
 		cfg.Replicas = []string{n.rig.source(db.Addr(1))}

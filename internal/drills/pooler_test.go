@@ -28,6 +28,14 @@ func fullPooler(r *rig, hold func()) {
 	hold()
 }
 
+// bypassPooler adds a background pool that connects directly, as the manual advises for pauses.
+func bypassPooler(r *rig) {
+	dropDeadlines(r)
+	separatePaths(r)
+	r.setup.twoPools = true
+	r.history.MaxSessions = len(nodeNames) * r.setup.maxSessions()
+}
+
 // pausePooler runs PgBouncer's PAUSE, which holds new transactions, and counts its clients meanwhile.
 func pausePooler(r *rig, hold func()) {
 	defer r.outage("paused pooler")()

@@ -82,6 +82,7 @@ func (n *node) refuse(path **faultnet.Proxy, f laws.Fault) {
 const idleWorker = "idler"
 
 // silenceWorker silences the full pool of an idle worker, which later needs all its connections.
+// It spares the background pool, because a node that loses its peers runs its checks by itself.
 func silenceWorker(r *rig, hold func()) {
 	f := silentConnections
 	f.Node = idleWorker
@@ -92,7 +93,7 @@ func silenceWorker(r *rig, hold func()) {
 	n := r.newNode(idleWorker)
 	r.nodes = append(r.nodes, n)
 	n.start()
-	r.wait(medium) // The statements of its start would notice the silence.
+	r.wait(brief) // The statements of its start would notice the silence.
 	n.begin("use pool")
 
 	n.link.Silence()

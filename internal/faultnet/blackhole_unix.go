@@ -12,7 +12,7 @@ import (
 )
 
 // A BlackHole is a loopback address at which a dial gets no response, like that of a lost host. A
-// Proxy cannot imitate that, because the kernel accepts its connections.
+// running Proxy cannot imitate that, because the kernel accepts its connections.
 type BlackHole struct {
 	addr    string
 	sockets []io.Closer
@@ -24,6 +24,22 @@ func NewBlackHole() (*BlackHole, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newBlackHole(l)
+}
+
+// Vanish is like Sever, but also turns the Proxy's address into a BlackHole, which the caller must
+// close. The Proxy must have a *net.TCPListener.
+func (p *Proxy) Vanish() (*BlackHole, error) {
+	defer p.Sever()
+
+	l := p.listener.(*net.TCPListener)
+	if err := l.SetDeadline(time.Now()); err != nil { // That ends the loop that accepts.
+		return nil, err
+	}
+	return newBlackHole(l)
+}
+
+func newBlackHole(l *net.TCPListener) (*BlackHole, error) {
 	b := &BlackHole{addr: l.Addr().String(), sockets: []io.Closer{l}}
 
 	if err := b.fill(l); err != nil {

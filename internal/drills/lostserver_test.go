@@ -28,15 +28,14 @@ func (r *rig) movePooler(from, to string) {
 }
 
 // warmPooler leaves the pooler with idle connections to server i, as an earlier peak does.
-func (r *rig) warmPooler(i int) {
-	const clients = 20
+func (r *rig) warmPooler(i, clients int) {
 	db := r.db.open("postgres", r.db.poolers[0].DSN(i))
 	defer db.Close()
 
 	results := make(chan error, clients)
 	for range clients {
 		go func() {
-			_, err := db.Exec("SELECT pg_sleep(0.2)")
+			_, err := db.Exec("SELECT pg_sleep(1)")
 			results <- err
 		}()
 	}
@@ -57,7 +56,7 @@ func (r *rig) loseRelay() {
 func loseMaster(r *rig, hold func()) {
 	r.fault(silentConnections)
 	defer r.outage("lost master")()
-	r.warmPooler(0)
+	r.warmPooler(0, 20)
 	r.loseRelay()
 	hold()
 
@@ -68,7 +67,10 @@ func loseMaster(r *rig, hold func()) {
 // show whether they use it again.
 func loseReplica(r *rig, hold func()) {
 	defer r.fault(laws.Fault{Name: "lost replica"})()
-	r.warmPooler(1)
+
+	// The manual asks that a replica's pool is larger than those of all nodes together.
+	r.db.poolers[0].Reload(r.t, "default_pool_size = 20", "default_pool_size = 40")
+	r.warmPooler(1, 40)
 	r.loseRelay()
 	hold()
 

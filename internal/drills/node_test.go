@@ -43,7 +43,7 @@ type programConfig struct {
 	Bursts   bool          // call all parts at the same moment
 	Timeout  time.Duration // of a call; 0 for none
 	Peaks    bool          // serve logins and batches
-	Idle     bool          // make no calls, and serve no shared queue
+	Idle     bool          // form a cluster of its own, without further parts
 }
 
 // A node is the place of one process, which events may replace.

@@ -78,16 +78,13 @@ func (n *node) refuse(path **faultnet.Proxy, f laws.Fault) {
 	*path = r.listen((*path).Addr(), r.db.Addr(0))
 }
 
-// idleWorker is a further node. It makes no calls of its own, and nobody asks for its checks.
+// idleWorker is a further node. It makes no calls of its own, and nobody asks for its checks. It has
+// no peers, because any trouble with those makes a node run its checks by itself.
 const idleWorker = "idler"
 
 // silenceWorker silences the full pool of an idle worker, which later needs all its connections.
-// It spares the background pool, because a node that loses its peers runs its checks by itself.
 func silenceWorker(r *rig, hold func()) {
-	f := silentConnections
-	f.Node = idleWorker
-	f.Ends = slices.DeleteFunc(slices.Clone(f.Ends), func(op string) bool { return op == "burst" })
-	r.fault(f)
+	r.fault(laws.Fault{Name: "silent connections", Node: idleWorker})
 	r.update(func(h *laws.History) { h.MaxSessions += r.setup.maxSessions() })
 
 	n := r.newNode(idleWorker)

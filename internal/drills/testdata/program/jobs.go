@@ -32,9 +32,6 @@ func (reminder) Kind() string { return "reminder" }
 // All nodes share the queues of the schedule and of the slow jobs.
 func (p *program) addJobs(context.Context) {
 	queues := map[string]int{"default": 2, p.Name: 2, "slow": slowWorkers}
-	if p.Idle {
-		queues = map[string]int{p.Name: 2}
-	}
 	if p.Peaks {
 		queues[p.batchQueue()] = batchWorkers
 	}

@@ -92,14 +92,15 @@ func main() {
 	for _, set := range options {
 		set(p, ctx, opts)
 	}
+	if p.Idle {
+		clusterName = p.Name
+		parts = nil
+	}
 	p.open(ctx, opts)
 
 	check(p.app.Migrate(ctx, p.migrate))
 	for _, add := range parts {
 		add(p, ctx)
-	}
-	if p.Idle {
-		p.loops = nil
 	}
 	check(p.app.Add(func(context.Context) error {
 		go p.obey(ctx, commands)

@@ -13,7 +13,7 @@ import (
 	"github.com/nines-go/nines/ha"
 )
 
-const clusterName = "drills"
+var clusterName = "drills"
 
 // pools has a function for each kind of pool but the router.
 var pools = map[string]func(p *program, ctx context.Context, source string, size int) *sql.DB{"": (*program).openPlain}

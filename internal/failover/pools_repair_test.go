@@ -118,8 +118,8 @@ func TestPoolOfAWorkerLosesItsSilentConnections(t *testing.T) {
 
 		name.logins.Store(0)
 		name.Silence()
-		time.Sleep(15 * time.Second) // A query of the test would keep a silent connection for good.
-		require.Positive(t, name.logins.Load())
+		timing.Eventually(t, func() bool { return name.logins.Load() > 0 }, "the repair begins")
+		time.Sleep(12 * time.Second) // A query of the test would keep a silent connection for good.
 
 		done := make(chan error, 1)
 		go func() { done <- onConns(t.Context(), db, appConns, emptyWrite) }()

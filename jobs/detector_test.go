@@ -35,19 +35,11 @@ func TestOwnOutageDoesNotCountAgainstOthers(t *testing.T) {
 }
 
 func TestOnlyAStarvedNodeWaitsForAnUnreadResponse(t *testing.T) {
-	at := func(s int64) time.Time { return time.Unix(s, 0) }
-	for name, c := range map[string]struct {
-		inFlight time.Time
-		delay    time.Duration
-		want     time.Time
-	}{
-		"not starved":      {at(12), 400 * time.Millisecond, time.Time{}},
-		"nothing was sent": {time.Time{}, 5 * time.Second, time.Time{}},
-		"sent too late":    {at(15), 5 * time.Second, time.Time{}},
-		"starved":          {at(7), 3 * time.Second, at(16)},
-		"at most a lease":  {at(7), time.Minute, at(20)},
-	} {
-		own := lease{expires: at(13), inFlight: c.inFlight}
-		require.Equal(t, c.want, own.unreadUntil(c.delay, defaultTimes), name)
+	own := lease{expires: time.Unix(13, 0)}
+	for delay, want := range map[time.Duration]int64{0: 13, 2 * time.Second: 13, 4 * time.Second: 20, time.Minute: 26} {
+		require.Equal(t, want, own.unreadUntil(delay, defaultTimes).Unix(), delay)
 	}
+
+	own.err = ErrUnknownOutcome
+	require.Equal(t, own.expires, own.unreadUntil(time.Minute, defaultTimes), "after a failed heartbeat")
 }

@@ -44,8 +44,7 @@ type liveness struct {
 
 // lease is this process's right to run the jobs that it has claimed.
 type lease struct {
-	expires  time.Time // other nodes may take the jobs times.leaseMargin later
-	inFlight time.Time // when the heartbeat that awaits its response was sent, or zero
+	expires time.Time // other nodes may take the jobs times.leaseMargin later
 
 	// The database accepted heartbeats without a gap from steadySince to renewed.
 	steadySince, renewed time.Time
@@ -99,7 +98,6 @@ func (l *liveness) renew(sent time.Time) {
 		}
 	}
 	own.expires, own.renewed, own.err = sent.Add(l.times.lease-l.times.leaseMargin), now, nil
-	own.inFlight = time.Time{}
 	if l.expiry != nil {
 		l.expiry.Reset(time.Until(own.expires))
 	}
@@ -122,23 +120,19 @@ func (l *liveness) expire() {
 	l.attempts.leaseLost(errLeaseExpired)
 }
 
-// unreadUntil returns the time until which a process with the given delay may not have read the
-// response to a heartbeat that has renewed its lease. It is zero if there can be no such response.
+// unreadUntil returns the time until which a process with the given delay may have renewed its lease
+// without knowing it. That is later than expires only if the delay is several seconds.
 func (own lease) unreadUntil(delay time.Duration, t times) time.Time {
-	const waitsPerHeartbeat = 3
-	sentInTime := !own.inFlight.IsZero() && own.inFlight.Before(own.expires.Add(t.leaseMargin))
-	if !sentInTime || delay < cpulag.Starved {
-		return time.Time{}
-	}
-	return own.inFlight.Add(min(waitsPerHeartbeat*delay, t.lease-t.leaseMargin))
-}
+	// Two heartbeats pass from the start of one lease to the news of the next. Each waits for a
+	// processor before its request and after its response, and one wait lies between them.
+	const waitsPerRenewal = 5
 
-// beginHeartbeat records that a heartbeat is being sent, and returns the time.
-func (l *liveness) beginHeartbeat() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lease.inFlight = time.Now()
-	return l.lease.inFlight
+	if own.err != nil {
+		return own.expires
+	}
+	length := t.lease - t.leaseMargin
+	excess := max(waitsPerRenewal*delay-length, 0)
+	return own.expires.Add(min(excess, length))
 }
 
 func (l *liveness) setExpiry(timer *time.Timer) {
@@ -161,7 +155,7 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 	l.reserved.SetUrgent(l.attempts.hasRunning())
 
 	err := l.reserved.Do(ctx, func(s *store.Store) error {
-		sent := l.beginHeartbeat()
+		sent := time.Now()
 		found, err := s.Nodes().Heartbeat(ctx, node)
 		if err == nil && !found {
 			if registered { // The new row may be stored without a response, and would hide the eviction.
@@ -187,7 +181,6 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.lease.err = errors.Join(err, ctx.Err())
-		l.lease.inFlight = time.Time{}
 	}
 	return err
 }

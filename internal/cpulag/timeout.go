@@ -52,20 +52,26 @@ type timeoutCtx struct {
 	delay    func() time.Duration
 	earliest time.Time
 
-	mu       sync.Mutex
-	deadline time.Time
-	timer    *time.Timer
+	mu        sync.Mutex
+	deadline  time.Time
+	timer     *time.Timer
+	rechecked bool
 }
 
 func (c *timeoutCtx) expire() {
-	deadline := c.earliest.Add(Allowance(c.delay()))
-	if !time.Now().Before(deadline) {
-		c.cancel(context.DeadlineExceeded)
-		return
-	}
-
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	deadline := c.earliest.Add(Allowance(c.delay()))
+	if !time.Now().Before(deadline) {
+		if c.rechecked || !Crowded() {
+			c.cancel(context.DeadlineExceeded)
+			return
+		}
+		c.rechecked = true // This may be the first reading of a peak, and a delay needs two.
+		deadline = time.Now().Add(readInterval)
+	}
+
 	c.deadline = deadline
 	c.timer.Reset(time.Until(deadline))
 }

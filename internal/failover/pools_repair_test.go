@@ -56,6 +56,28 @@ func TestPoolLeavesAnOldMasterThatKeepsItsSessions(t *testing.T) {
 	})
 }
 
+func TestPoolLosesAConnectionThatReturnsLateBelowOthers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, poolSetups["libpq"], 1)
+	ctx := timing.Context(t)
+	name := s.route()
+	db := s.shop(name, name).DB()
+	stale, err := db.Conn(ctx)
+	require.NoError(t, err)
+
+	s.switchOver(name)
+	timing.EventuallySucceeds(t, func() error { return onConns(ctx, db, appConns-1, emptyWrite) })
+	time.Sleep(13 * time.Second)
+
+	top, err := db.Conn(ctx)
+	require.NoError(t, err)
+	require.NoError(t, stale.Close())
+	require.NoError(t, top.Close())
+	promptly(t, 2*time.Second, "all connections take writes", func() bool {
+		return onConns(ctx, db, appConns, emptyWrite) == nil
+	})
+}
+
 func TestPoolLeavesAnOldMasterUnderLoad(t *testing.T) {
 	for load, writers := range map[string]int{"half": appConns / 2, "full": 3 * appConns} {
 		t.Run(load, func(t *testing.T) {

@@ -45,6 +45,9 @@ type sweeper struct {
 	mixed  bool // it has found both a master and a read-only server
 	failed bool // it has missed a connection, so a closed one might get no replacement
 
+	// incomplete is set from a read-only connection until a sweep has missed none that was in use.
+	incomplete bool
+
 	// A pgxpool hides its idle connections. It differs from a pool that keeps none by reusing them.
 	hidesIdle bool
 	mu        sync.Mutex // guards hidesIdle during a sweep, and recent
@@ -127,6 +130,7 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 
 	var seen roles
 	seen.add(first)
+	allIdle := s.pool.Stats().InUse == 0
 	n := s.width(first)
 	results := make(chan *server, n)
 	for range n {
@@ -141,6 +145,11 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 	waitedForPool := waiting.Err() != nil && s.pool.Busy()
 	s.failed = len(found) < n && !waitedForPool
 	s.mixed = seen.mixed()
+	if seen.readOnly.Load() {
+		s.incomplete = true
+	} else if allIdle && !s.failed {
+		s.incomplete = false
+	}
 	return found
 }
 

@@ -28,8 +28,9 @@ const (
 	testInterval = 2 * time.Second
 	testTimeout  = 2 * time.Second
 	// A sweep misses the connections that are in use. So after a change of master, sweeps follow each
-	// other at sweepInterval for sweepTime.
+	// other at sweepInterval for sweepTime, and for up to extraSweepTime while they miss some.
 	sweepInterval, sweepTime = 250 * time.Millisecond, 10 * time.Second
+	extraSweepTime           = time.Minute
 )
 
 var errOldMaster = errors.New("it reaches a read-only server, and the background pool reaches the master")
@@ -40,6 +41,7 @@ type watch struct {
 	background *sweeper        // nil without a second pool
 	masters    map[string]bool // by server, whether it took writes when it was last seen
 	sweepUntil time.Time
+	hasMaster  bool // the last round has found a connection that takes writes
 }
 
 // Run watches db until ctx ends.
@@ -69,32 +71,38 @@ func Run(ctx context.Context, db connbudget.DB, d dialect.Dialect, log *slog.Log
 		}
 
 		interval := testInterval
-		if w.sweeping() && refusal == nil {
+		if w.sweeping() && w.hasMaster {
 			interval = sweepInterval
 		}
 		_ = backoff.Sleep(ctx, interval)
 	}
 }
 
-func (w *watch) sweeping() bool { return time.Now().Before(w.sweepUntil) }
+func (w *watch) sweeping() bool {
+	if w.program.incomplete {
+		return time.Since(w.sweepUntil) < extraSweepTime
+	}
+	return time.Now().Before(w.sweepUntil)
+}
 
 // round tests and repairs the pool. It returns an error only if the pool is refused.
 func (w *watch) round(ctx context.Context) error {
+	w.hasMaster = false
 	first, err := w.program.test(ctx)
 	if err != nil {
 		return asRefusal(err)
 	}
 	w.note(first)
 
-	hasMaster := !first.readOnly
+	w.hasMaster = !first.readOnly
 	if first.readOnly || w.sweeping() {
 		for _, s := range w.program.sweep(ctx, first) {
 			w.note(s)
-			hasMaster = hasMaster || !s.readOnly
+			w.hasMaster = w.hasMaster || !s.readOnly
 		}
 	}
 
-	settled := hasMaster && !w.sweeping()
+	settled := w.hasMaster && !w.sweeping()
 	if w.background == nil || settled {
 		return nil
 	}
@@ -108,7 +116,7 @@ func (w *watch) round(ctx context.Context) error {
 	}
 
 	sameServer := first.id != "" && first.id == other.id // Then only the user is read-only.
-	if !hasMaster && !other.readOnly && !sameServer {
+	if !w.hasMaster && !other.readOnly && !sameServer {
 		return errOldMaster
 	}
 	return nil

@@ -47,12 +47,8 @@ func (r *rig) balancerConfig(addr string) string {
 	require.True(r.t, found, "docs/operations.md has no configuration of haproxy")
 	block, _, _ = strings.Cut(block, "```")
 
-	config := regexp.MustCompile(`(?m)^\s*(bind|server) .*\n`).ReplaceAllString(block, "")
-	config += fmt.Sprintln("  bind", addr)
-	for _, n := range r.nodes[:len(webNames)] {
-		config += fmt.Sprintln("  server", n.name, n.addr)
-	}
-	return config
+	settings := regexp.MustCompile(`(?m)^\s*(bind|server) .*\n`).ReplaceAllString(block, "")
+	return settings + fmt.Sprintf("  bind %s\n  server web1 %s\n  server web2 %s\n", addr, r.nodes[0].addr, r.nodes[1].addr)
 }
 
 // probeFromOutside asks each web node whether it is ready, and waits for the response however late

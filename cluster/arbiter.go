@@ -33,6 +33,8 @@ type arbiter struct {
 	checks      []serving.Checks
 	wasUnable   bool // the last result of unable
 	loggedYield bool
+	cutOff      bool // the node has missed a running peer while it was on time itself
+	soleWebNode bool // the group in which it last served had no other web node
 }
 
 // AddChecks implements serving.Arbiter.
@@ -166,8 +168,7 @@ func (a *arbiter) evaluateLocked(now time.Time) *control.Verdict {
 	for i, c := range a.checks {
 		health[i] = c.Health()
 	}
-	if len(health) > 0 && a.roster.starvation.active && a.verdict.Load().Split() {
-		// Its peers have probably lost it because it is late. An idle one must not yield to it.
+	if len(health) > 0 && a.concedesLocked() {
 		health = append(health, serving.Health{Faults: []string{CodeStarved}, Recent: []string{CodeStarved}})
 	}
 

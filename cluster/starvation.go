@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/internal/cpulag"
@@ -48,4 +49,28 @@ func (r *roster) tickStarvation() bool {
 		r.log.Info("this process has enough CPU time again")
 	}
 	return starved
+}
+
+// concedesLocked reports whether the node's starvation counts as a fault in the serving rule. A peer
+// that has lost it only because it is late must not yield to it, and send it all requests. But load
+// must not decide a real partition, or make several nodes yield to one.
+func (a *arbiter) concedesLocked() bool {
+	last := a.verdict.Load()
+	starved := a.roster.starvation.active
+
+	if last.Report.Apart == "" {
+		a.cutOff = false
+	} else if !starved && !a.roster.paused {
+		a.cutOff = true
+	}
+	if !last.Report.Passive {
+		a.soleWebNode = !slices.ContainsFunc(last.Group, a.isOtherWebNodeLocked)
+	}
+	return starved && last.Split() && a.soleWebNode && !a.cutOff
+}
+
+func (a *arbiter) isOtherWebNodeLocked(id string) bool {
+	in := a.roster.table.Get(id).Info
+	isWorker := in != nil && in.Serving != nil && in.Serving.Worker
+	return id != a.roster.id && !isWorker
 }

@@ -20,6 +20,7 @@ type execution struct {
 	attempt      int64
 	uncounted    int64
 	maxAttempts  int
+	priority     int64
 	queue        string
 	tenant       string
 	kind         string

@@ -52,7 +52,7 @@ func (x *executor) begin(runCtx context.Context, c *store.Claimed, losses int) (
 		errorHistory: c.Errors, checkpoint: c.Position, args: c.Args, metadata: c.Metadata,
 		pastDeadline: c.Attempt == 1 && c.DeadlineUS > 0 && c.Now > c.DeadlineUS,
 		began:        time.Now(), startDelay: time.Duration(max(c.Now-c.RunUS, 0)) * time.Microsecond,
-		cancel: cancel, ctxErr: ctx.Err,
+		cancel: cancel, ctxErr: ctx.Err, priority: c.Priority,
 	}
 	x.attempts.add(e, losses)
 	return ctx, e

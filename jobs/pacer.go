@@ -14,10 +14,8 @@ const (
 	// paceInterval separates two measurements while jobs are held or keep starting.
 	paceInterval = 25 * time.Millisecond
 	// windowValidity is how long a window lasts without a start, because the next jobs may be of
-	// another size. It also separates the measurements of jobs that just keep running.
+	// another size.
 	windowValidity = time.Second
-	// minHold is how long a job is held before it may start as a line's extra job.
-	minHold = time.Second
 )
 
 // pacer holds back claimed jobs while those of their kind keep the processors overbooked. Go has no
@@ -34,26 +32,6 @@ type pacer struct {
 	lines      map[lineKey]*line
 	procs      int
 	measuredAt time.Time
-}
-
-type lineKey struct{ queue, kind string }
-
-// A line has the jobs of one kind and queue, so that jobs that compute hold back no others.
-type line struct {
-	window
-	held      []heldJob // oldest first
-	running   int
-	peak      int // the highest value of running during the measurement
-	startedAt time.Time
-
-	// One job may run beyond the window, which may be full of jobs that wait for it.
-	extra   *execution
-	extraAt time.Time
-}
-
-type heldJob struct {
-	ctx context.Context
-	*execution
 }
 
 func (r *Runner) newPacer() *pacer {
@@ -76,16 +54,16 @@ func (p *pacer) add(ctx context.Context, e *execution) {
 	key := lineKey{e.queue, e.kind}
 	l := p.lines[key]
 	if l == nil {
-		l = &line{}
+		l = &line{active: map[*execution]bool{}}
 		p.lines[key] = l
 	}
 	if len(l.held) == 0 && e.began.Sub(l.startedAt) > windowValidity {
 		l.reset(p.procs)
 	}
 
-	if len(l.held) > 0 || l.running >= l.size {
+	if len(l.held) > 0 || l.full() {
 		p.attempts.hold(e)
-		l.held = append(l.held, heldJob{ctx, e})
+		l.hold(heldJob{ctx, e})
 		p.wakeup.send()
 		return
 	}
@@ -96,9 +74,7 @@ func (p *pacer) add(ctx context.Context, e *execution) {
 }
 
 func (p *pacer) startLocked(ctx context.Context, e *execution, l *line) {
-	l.running++
-	l.peak = max(l.peak, l.running)
-	l.startedAt = e.began
+	l.enter(e)
 	go p.work(ctx, e, l)
 }
 
@@ -115,10 +91,7 @@ func (p *pacer) work(ctx context.Context, e *execution, l *line) {
 func (p *pacer) leave(e *execution, l *line) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l.running--
-	if l.extra == e {
-		l.extra = nil
-	}
+	l.leave(e)
 	p.advanceLocked(l)
 }
 
@@ -126,31 +99,20 @@ func (p *pacer) leave(e *execution, l *line) {
 func (p *pacer) advanceLocked(l *line) (started bool) {
 	for len(l.held) > 0 {
 		next := l.held[0]
-		if l.running >= l.size && !l.takeExtra(next.execution) {
+		if l.full() && !l.takeExtra(next.execution) {
 			break
 		}
 
 		l.held[0] = heldJob{}
 		l.held = l.held[1:]
+		if p.dropIfCancelled(next) {
+			continue
+		}
 		p.attempts.resume(next.execution)
 		p.startLocked(next.ctx, next.execution, l)
 		started = true
 	}
 	return started
-}
-
-// takeExtra reports whether e may start beyond the window. If the last extra job still runs, another
-// follows each time that the wait has doubled. Long jobs that compute thus add up only slowly.
-func (l *line) takeExtra(e *execution) bool {
-	waited := time.Since(e.began)
-	occupied := l.extra != nil && time.Since(l.extraAt) < waited/2
-	if waited < minHold || occupied {
-		return false
-	}
-
-	l.extra = e
-	l.extraAt = time.Now()
-	return true
 }
 
 // run adjusts the windows until ctx ends, which must be after the last job has ended.
@@ -174,7 +136,7 @@ func (p *pacer) run(ctx context.Context) {
 func (p *pacer) round() (started bool) {
 	p.mu.Lock()
 	for _, l := range p.lines {
-		l.peak = l.running
+		l.peak = len(l.active)
 	}
 	began := time.Now()
 	p.mu.Unlock()
@@ -187,7 +149,7 @@ func (p *pacer) round() (started bool) {
 	p.measuredAt = began
 	for _, l := range p.lines {
 		l.held = slices.DeleteFunc(l.held, p.dropIfCancelled)
-		l.adjust(l.peak, turn, began)
+		l.observe(turn, began)
 		started = p.advanceLocked(l) || started
 	}
 	return started
@@ -217,7 +179,7 @@ func (p *pacer) nextRound() <-chan time.Time {
 		crowded = crowded || l.running > p.procs
 	}
 	if crowded {
-		return time.After(windowValidity)
+		return time.After(minWait)
 	}
 	return nil
 }

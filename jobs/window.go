@@ -35,9 +35,8 @@ func (w *window) reset(procs int) {
 func (w *window) adjust(running int, turn cpulag.Turn, now time.Time) {
 	few := running <= turn.Procs
 	tooFewToCauseIt := turn.Took > 2*turn.LongestBehind(running)
-	mostAreWaiting := running >= 2*(turn.Waiting+turn.Procs)
 	switch {
-	case few || tooFewToCauseIt || mostAreWaiting:
+	case few || tooFewToCauseIt || mostAreWaiting(running, turn):
 		w.base = min(turn.Took, turn.LongestBehind(turn.Waiting))
 	case turn.Took < cpulag.Noticeable:
 		w.base = min(w.base, turn.Took)
@@ -50,12 +49,12 @@ func (w *window) adjust(running int, turn cpulag.Turn, now time.Time) {
 	if turn.Took > allowed {
 		w.size = max(turn.Procs, min(w.size, fit))
 		w.step = turn.Procs
-		if added >= cpulag.Starved {
+		if added >= cpulag.Starved && 2*running > turn.Waiting {
 			w.starvedAt = now
 		}
 		return
 	}
-	if now.Sub(w.starvedAt) < caution && now.Sub(w.grownAt) < cautiousStep {
+	if w.cautious(now) && now.Sub(w.grownAt) < cautiousStep {
 		return
 	}
 
@@ -66,4 +65,12 @@ func (w *window) adjust(running int, turn cpulag.Turn, now time.Time) {
 		w.size = size
 		w.grownAt = now
 	}
+}
+
+func (w *window) cautious(now time.Time) bool { return now.Sub(w.starvedAt) < caution }
+
+// mostAreWaiting reports whether the scheduler's queue is too short to hold half of the jobs.
+func mostAreWaiting(running int, turn cpulag.Turn) bool {
+	mayCompute := turn.Waiting + turn.Procs - 1 // The measurement has one processor.
+	return running > 2*mayCompute
 }

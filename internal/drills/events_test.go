@@ -88,7 +88,7 @@ var eventGroups = []eventGroup{
 	{"Nodes", []event{
 		{name: "kill", run: onLeader(kill), length: brief},
 		{name: "kill-in-fence", run: duringStatement("hold fence", kill), length: brief},
-		{name: "freeze", run: onLeader(freeze), length: brief},
+		{name: "freeze", run: onLeader(freeze), length: long}, // Its jobs move when their lease ends.
 		{name: "cut", run: onLeader(cut), length: long},
 		// A takeover can succeed by the chance of which connection it gets.
 		{name: "cut-in-fence", run: repeated(3, duringStatement("hold fence", cut)), length: brief},

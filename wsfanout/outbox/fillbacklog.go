@@ -2,15 +2,18 @@ package outbox
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/delivery"
 )
 
 // backlogMargin is the factor by which pending rows must exceed the limits of a fill to be refused
-// before they are relayed. Some of them may be invalid, or may have reached the client already.
+// before they are relayed. Some of them may have reached the client already.
 const backlogMargin = 2
 
 var errTooMany = unfilled("too many messages are missing")
@@ -30,11 +33,11 @@ func (o *Outbox) relayForFill(ctx context.Context, gap wsfanout.Gap) error {
 		if err := o.checkSent(ctx, gap); err != nil {
 			return err
 		}
-		if err := o.checkPending(ctx, gap.Topic); err != nil {
-			return err
-		}
 		if delivery.MayPostpone(ctx) {
 			return delivery.ErrPostponed
+		}
+		if err := o.checkPending(ctx, gap.Topic); err != nil {
+			return err
 		}
 	}
 	return errors.Join(newPass(o, []string{gap.Topic}).run(ctx), o.record(ctx))
@@ -63,24 +66,72 @@ func (o *Outbox) checkPending(ctx context.Context, topic string) error {
 		return err
 	}
 
-	// An import that is malformed, or that repeats an earlier one, adds no messages. If it makes up
-	// most of these rows, it includes the middle one.
-	middle, err := o.table.scan(ctx, fmt.Sprintf(`SELECT %s FROM %s WHERE id=(SELECT id FROM %s LIMIT %s OFFSET %s)`,
-		columns(pageBytes), o.table.byID, o.table.pendingOf(topic), o.table.limit(1), o.table.limit(int(rows/2))))
-	if err != nil || len(middle) == 0 {
+	// Rows that are malformed, or that repeat an ID, may add no message.
+	sizes, err := o.validPending(ctx, topic, int(rows)+batchSize)
+	if err != nil {
 		return err
 	}
-	r := middle[0]
-	if r.invalid != nil || o.cfg.Hub.ValidateMessage(topic, r.data, &r.opts) != nil {
-		return nil
+	if err := o.table.dropRepeated(ctx, topic, sizes); err != nil {
+		return err
 	}
 
-	first, err := o.table.find(ctx, topic, r.opts.ID, wsfanout.Position{})
-	repeated := first != nil && first.id != r.id
-	if err != nil || repeated {
-		return err
+	size = 0
+	for _, n := range sizes {
+		size += n
 	}
-	return errTooMany
+	if len(sizes) > maxRows || size > maxBytes {
+		return errTooMany
+	}
+	return nil
+}
+
+// validPending returns the sizes, by message ID, of those of a topic's first pending rows that the
+// hub would accept. It reads no data, and leaves out the rows that have long options.
+func (o *Outbox) validPending(ctx context.Context, topic string, limit int) (map[string]int64, error) {
+	const maxOptions = 512
+	q := fmt.Sprintf(`SELECT message_id, options, bytes
+		FROM (SELECT message_id, options, %s AS bytes FROM %s LIMIT %s) pending
+		WHERE bytes<=%d AND COALESCE(LENGTH(options),0)<=%d`,
+		payloadSize, o.table.pendingOf(topic), o.table.limit(limit), o.sizes.maxData, maxOptions)
+
+	sizes := map[string]int64{}
+	err := o.table.query(ctx, q, nil, func(rows *sql.Rows) (bool, error) {
+		var id string
+		var raw []byte
+		var size int64
+		if err := rows.Scan(&id, &raw, &size); err != nil {
+			return false, err
+		}
+
+		stored, invalid := decodeOptions(raw)
+		opts := wsfanout.PublishOptions{
+			ID: id, ConflateKey: stored.ConflateKey, ExceptUsers: stored.ExceptUsers, ExceptConns: stored.ExceptConns,
+		}
+		if id != "" && invalid == nil && o.cfg.Hub.ValidateMessage(topic, nil, &opts) == nil {
+			sizes[id] = size
+		}
+		return true, nil
+	})
+	return sizes, err
+}
+
+// dropRepeated deletes from sizes the message IDs that several rows of the topic have.
+func (t table) dropRepeated(ctx context.Context, topic string, sizes map[string]int64) error {
+	const idsPerQuery = 2048
+	for ids := range slices.Chunk(slices.Sorted(maps.Keys(sizes)), idsPerQuery) {
+		q := fmt.Sprintf(`SELECT message_id FROM nines_outbox WHERE topic=%s AND message_id IN (%s)
+			GROUP BY message_id HAVING COUNT(*)>1`, t.literal(topic), t.literal(ids...))
+		err := t.query(ctx, q, nil, func(rows *sql.Rows) (bool, error) {
+			var id string
+			err := rows.Scan(&id)
+			delete(sizes, id)
+			return true, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // measurePending returns the number of a topic's pending rows, and the size of those that are not

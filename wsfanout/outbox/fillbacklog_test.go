@@ -46,6 +46,12 @@ func testGapsInImports(t *testing.T, db *sqlx.DB) {
 
 	n.refusesAtOnce(long)
 	n.fills(short, 300)
+
+	n.deliver("again", "old")
+	again := n.leave("again")
+	db.MustExec(db.Rebind(`UPDATE nines_outbox SET topic=?, message_id=? WHERE sent_at=0`), []byte("again"), []byte("old"))
+	n.commit("again", "new")
+	n.fills(again, 1)
 }
 
 func TestOnlyGapsThatCannotBeFilledAreRefusedAtOnce(t *testing.T) {

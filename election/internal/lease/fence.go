@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"strconv"
 	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
@@ -20,9 +19,8 @@ func (s *Store) Fence(ctx context.Context, tx Tx, term uint64, holder string) (b
 		// The join refuses a lease that was revoked but has no new term yet. Share locks do not
 		// queue, so overlapping fenced transactions could otherwise starve a takeover. The timeout
 		// ends the transaction of a process that stalls before COMMIT.
-		idle := strconv.FormatInt(s.Timeout(max(baseTTL, s.TTL)).Milliseconds(), 10)
 		return found(tx.QueryRowContext(ctx, `SELECT 1 FROM nines_lease_terms t JOIN nines_lease_beats b ON b.name=t.name, `+
-			`set_config('idle_in_transaction_session_timeout','`+idle+`ms',true)
+			`set_config('idle_in_transaction_session_timeout','`+s.idleSeconds()+`s',true)
 			WHERE t.name=$1 AND t.term=$2 AND t.holder=$3 AND b.term=t.term AND b.holder=t.holder FOR SHARE OF t`,
 			s.Name, term, holder))
 	case dialect.MySQL:

@@ -58,11 +58,11 @@ type link struct {
 	encoder     wire.Encoder // the unfinished frame, which follows items
 	queued      int          // bytes of live and ephemeral records in items and encoder
 	posting     int          // bytes of such records that the sender is posting
-	ephemeral   int          // an upper bound on the bytes of ephemeral messages that have not arrived
-	behind      bool         // queued + posting exceeded maxBacklog and has not recovered
-	sending     bool         // something is queued or being posted
-	running     bool         // the sender goroutine exists
-	bulk        [][]byte     // frames for the bulk lane
+	ephemeral   ephemeralBacklog
+	behind      bool     // queued + posting exceeded maxBacklog and has not recovered
+	sending     bool     // something is queued or being posted
+	running     bool     // the sender goroutine exists
+	bulk        [][]byte // frames for the bulk lane
 	bulkRunning bool
 	pieces      []byte // the part of a large payload from the peer that has arrived
 }
@@ -71,6 +71,7 @@ type link struct {
 type linkItem struct {
 	frame   []byte
 	control *control
+	end     int64 // see ephemeralBacklog.endFrame; 0 for a control
 }
 
 var protocolPrefix = []byte{kindProtocol}
@@ -133,13 +134,14 @@ func (l *link) endFrame() {
 	b := l.encoder.Frame()
 	if len(b) <= maxPayload || wire.Version(b[1]) == wire.V1 {
 		if b != nil {
-			l.items = append(l.items, linkItem{frame: b})
+			l.items = append(l.items, linkItem{frame: b, end: l.ephemeral.endFrame(len(b))})
 		}
 		return
 	}
 	for at := 0; at < len(b); at += wire.FrameSize {
 		piece := binary.AppendUvarint(binary.AppendUvarint([]byte{kindPiece}, uint64(len(b))), uint64(at))
-		l.items = append(l.items, linkItem{frame: append(piece, b[at:min(len(b), at+wire.FrameSize)]...)})
+		piece = append(piece, b[at:min(len(b), at+wire.FrameSize)]...)
+		l.items = append(l.items, linkItem{frame: piece, end: l.ephemeral.endFrame(len(piece))})
 	}
 }
 
@@ -193,6 +195,7 @@ func (l *link) discard() {
 	defer l.mu.Unlock()
 	l.encoder.Frame()
 	l.items, l.queued, l.bulk, l.pieces = nil, 0, nil, nil
+	l.ephemeral.discard()
 }
 
 func (l *link) busy() bool {
@@ -261,6 +264,9 @@ func (p *peer) postQueued(ctx context.Context, spare []linkItem) []linkItem {
 			}
 			if !p.post(ctx, it.frame) {
 				break
+			}
+			if it.end != 0 {
+				p.ephemeral.posted.Store(it.end)
 			}
 		}
 		clear(items)

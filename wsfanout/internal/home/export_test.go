@@ -124,16 +124,14 @@ func (n *Node) CheckCounters() error {
 	return n.checkWindow()
 }
 
-// filler is the weight that FillWindow adds.
-const filler = 1 << 40
-
 // FillWindow leaves each partition only one small publish in flight.
-func (n *Node) FillWindow() { n.inFlight.Add(filler) }
+func (n *Node) FillWindow() { n.testLoad = maxInFlight }
 
 // InFlight returns the weight in the send window.
-func (n *Node) InFlight() int { return int(n.inFlight.Load() % filler) }
+func (n *Node) InFlight() int { return int(n.inFlight.Load()) }
 
 func (n *Node) checkWindow() error {
+	routes := map[*route]int64{}
 	total := 0
 	for i := range n.partitions {
 		p := &n.partitions[i]
@@ -150,6 +148,13 @@ func (n *Node) checkWindow() error {
 			return fmt.Errorf("partition %d: a weight of %d counted, %d in flight", i, p.window.weight, weight)
 		}
 		total += weight
+		routes[p.window.route] += int64(weight)
+	}
+
+	for r, weight := range routes {
+		if r != nil && r.weight.Load() != weight {
+			return fmt.Errorf("route %v: a weight of %d counted, %d in flight", r.nodes, r.weight.Load(), weight)
+		}
 	}
 
 	if total != n.InFlight() {

@@ -13,6 +13,7 @@ import (
 type Node struct {
 	cfg        Config
 	testOrder  []string // replaces the rendezvous order in tests
+	testLoad   int64    // fills the send window in tests
 	now        time.Duration
 	partitions []partition
 

@@ -138,6 +138,7 @@ func (p *partition) repeatPublishes() {
 		p.endAttempt(pending)
 	}
 	p.releaseAll()
+	p.chooseRoute()
 
 	p.window.admitted = 0
 	p.sendWaiting()

@@ -2,6 +2,7 @@ package home
 
 import (
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -14,8 +15,8 @@ const (
 	// sendWindow is the weight up to which every partition may send. By default, SQL links carry it
 	// in a second.
 	sendWindow = 8 << 20
-	// Up to maxInFlight, a partition may still use its reserve, so that a flooded topic or a stalled
-	// peer does not stop the others. Above that, it may send one smallPublish at a time.
+	// Up to maxInFlight, a partition may still use its reserve, so that a flooded topic does not
+	// stop the others. Above that, it may send one smallPublish at a time.
 	maxInFlight      = 48 << 20
 	partitionReserve = 16 << 10
 	smallPublish     = 2 << 10
@@ -32,6 +33,39 @@ type windowShare struct {
 	admitted  int // how many of the pending publishes have been sent in this term; the rest wait
 	weight    int // of the publishes in flight, including the abandoned ones
 	abandoned fifo[abandonedPublish]
+	route     *route // nil before the first term
+}
+
+// A route is shared by the partitions whose leader and replica are the same two nodes. They stall
+// together. A count for each peer would also charge the healthy partner of a stalled one.
+type route struct {
+	nodes  [2]string // in ascending order
+	weight atomic.Int64
+}
+
+// chooseRoute joins the route of the active term. The partition must have nothing in flight.
+func (p *partition) chooseRoute() {
+	leader, replica := p.active.Term.Node, p.active.Replica
+	nodes := [2]string{min(leader, replica), max(leader, replica)}
+	for i := range p.node.partitions {
+		if r := p.node.partitions[i].window.route; r != nil && r.nodes == nodes {
+			p.window.route = r
+			return
+		}
+	}
+	p.window.route = &route{nodes: nodes}
+}
+
+// load returns the weight that the limits apply to. Whatever other routes have in flight, each gets
+// a share of the limits, such that the shares of one peer's routes add up to them.
+func (p *partition) load() int64 {
+	n := p.node
+	load := n.inFlight.Load()
+	if r := p.window.route; r != nil {
+		routesPerPeer := int64(max(1, len(n.members)-1))
+		load = min(load, routesPerPeer*r.weight.Load())
+	}
+	return load + n.testLoad
 }
 
 // An abandonedPublish was in flight when its last waiter left. It is never sent again.
@@ -56,10 +90,10 @@ func (p *partition) sendWaiting() {
 }
 
 func (p *partition) hasRoom(pending *pendingPublish) bool {
-	switch total := p.node.inFlight.Load(); {
-	case total < sendWindow:
+	switch load := p.load(); {
+	case load < sendWindow:
 		return true
-	case total < maxInFlight:
+	case load < maxInFlight:
 		return p.window.weight < partitionReserve
 	}
 	return p.window.weight == 0 && pending.weight() <= smallPublish
@@ -67,6 +101,7 @@ func (p *partition) hasRoom(pending *pendingPublish) bool {
 
 func (p *partition) addWeight(weight int) {
 	p.window.weight += weight
+	p.window.route.weight.Add(int64(weight))
 	p.node.inFlight.Add(int64(weight))
 }
 

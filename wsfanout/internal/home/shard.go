@@ -7,7 +7,7 @@ import (
 )
 
 // A Shard is the data path of some partitions. Methods of different shards may run concurrently,
-// because they change only their own partitions and the Node's atomic field. No method of the
+// because they change only their own partitions and atomic counters. No method of the
 // Node may run at the same time as a method of a shard, except for Shard and ShardOf.
 type Shard struct {
 	node     *Node

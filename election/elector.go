@@ -32,7 +32,7 @@ type Elector struct {
 	willing  atomic.Bool               // this process would lead if it were asked
 	draining atomic.Bool               // Drain has been called
 
-	provenTerm atomic.Uint64 // the latest term that a follower with Proven watches
+	followers followers
 
 	mu      sync.Mutex
 	state   State

@@ -24,8 +24,9 @@ type peerRequest struct {
 	Op   string `json:"op"`
 	Term uint64 `json:"term,omitempty"`
 	ID   string `json:"id,omitempty"`
-	// Proven, in a look, says that the sender uses Proven and waits for the session lock of Term.
-	Proven bool `json:"proven,omitempty"`
+	// Quiet says that the sender uses Quiet. It is part of a look with a Term, which a follower sends
+	// to the leader of that term. Releases before 0.1.6 neither send nor read it.
+	Quiet bool `json:"quiet,omitempty"`
 }
 
 const (
@@ -34,7 +35,7 @@ const (
 )
 
 // handlePeerRequest responds to a peerRequest.
-func (e *Elector) handlePeerRequest(_ context.Context, _ string, payload []byte) ([]byte, error) {
+func (e *Elector) handlePeerRequest(_ context.Context, from string, payload []byte) ([]byte, error) {
 	var req peerRequest
 	if err := json.Unmarshal(payload, &req); err != nil {
 		return nil, fmt.Errorf("election: decode request: %w", err)
@@ -49,10 +50,11 @@ func (e *Elector) handlePeerRequest(_ context.Context, _ string, payload []byte)
 		e.post(core.Nominated{Term: req.Term})
 		return []byte("yes"), nil
 	case "look":
-		if req.Proven && req.Term > e.provenTerm.Load() {
-			e.provenTerm.Store(req.Term)
+		if req.Term != 0 {
+			e.followers.record(from, req.Term, req.Quiet)
+		} else {
+			e.post(core.RowChanged{})
 		}
-		e.post(core.RowChanged{})
 		return []byte("yes"), nil
 	case "dead":
 		if e.cfg.Members.Fate(req.ID) == "dead" {

@@ -73,25 +73,12 @@ func (k *locker) setGoal(goal core.LockGoal) {
 		}
 		k.pursue(ctx, goal)
 	})
-
-	if goal.Wait != 0 && e.cfg.EarlyLead == Proven {
-		leader := k.l.status.LeaderID
-		k.l.wg.Go(func() { e.announceProven(ctx, leader, goal.Wait) })
-	}
-}
-
-// announceProven notifies a leader, whose own EarlyLead may differ, that this follower uses Proven.
-func (e *Elector) announceProven(ctx context.Context, leader string, term uint64) {
-	req := peerRequest{Op: "look", Term: term, Proven: true}
-	for ctx.Err() == nil && !e.requestPeer(ctx, leader, req, e.cfg.TTL) {
-		_ = backoff.Sleep(ctx, e.cfg.TTL/3)
-	}
 }
 
 // sessionIsLate removes a lock session that may have ended from the row, so that no follower takes
 // its end for a crash. Unfenced work continues, unless a successor might not wait for the lease.
 func (e *Elector) sessionIsLate(term uint64) {
-	if e.cfg.EarlyLead == Proven || e.provenTerm.Load() == term {
+	if e.cfg.EarlyLead == Proven || !e.followers.allQuiet(e.cfg.Members, term) {
 		e.post(core.LockLost{Term: term})
 	} else {
 		e.post(core.LockRetiring{Term: term})

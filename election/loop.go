@@ -48,8 +48,7 @@ type loop struct {
 	nominations sync.WaitGroup // Run waits for these before it cancels ctx
 	lock        *locker
 	duty        duty.Duty // watching the leader closely
-	// pollTimeout, migrated and advised belong to the goroutine of the statement that is in flight.
-	pollTimeout    lease.AdaptiveTimeout
+	// migrated and advised belong to the goroutine of the statement that is in flight.
 	migrated       bool
 	advised        bool
 	tagged         bool
@@ -59,6 +58,7 @@ type loop struct {
 	loggedFault    string
 	status         core.Status
 	announced      announcement
+	introduced     introduction
 }
 
 func newLoop(e *Elector) *loop {
@@ -87,6 +87,7 @@ func (l *loop) run(ctx context.Context) {
 		defer l.reserve()()
 		defer e.store.Close()
 		defer e.lock.Close()
+		defer e.store.TimeReads(e)()
 	}
 	defer l.duty.Offer(false)
 	defer l.wg.Wait()
@@ -156,6 +157,7 @@ func (l *loop) handle(ev core.Event) {
 		l.status = l.m.Status(now)
 		l.publish(now, l.status)
 	}
+	l.shareEarlyLead()
 	l.lock.setGoal(l.status.Lock)
 	l.duty.Offer(l.status.HeldTerm != 0 || l.e.willing.Load())
 	if l.advisory != nil {
@@ -276,9 +278,9 @@ func (l *loop) execute(a core.Action) {
 	e := l.e
 	switch a := a.(type) {
 	case core.Poll:
-		timeout := l.pollTimeout.Next(usualPollTimeout, e.cfg.TTL/3)
+		timeout := e.store.SlowTimeout(2, usualPollTimeout, e.cfg.TTL/3)
 		if !l.migrated {
-			timeout = l.pollTimeout.Next(migratingPollTimeout, 2*e.cfg.TTL)
+			timeout = e.store.SlowTimeout(16, migratingPollTimeout, 2*e.cfg.TTL)
 		}
 		l.startStatement(timeout, func(ctx context.Context) core.Event { return l.poll(connbudget.Housekeeping(ctx)) })
 	case core.Acquire:
@@ -309,7 +311,7 @@ func (l *loop) execute(a core.Action) {
 			return core.ReleaseResult{Err: errorText(e.store.Release(ctx, a.Term, a.Holder, a.Mark))}
 		})
 	case core.Revoke:
-		l.startStatement(l.pollTimeout.Next(usualPollTimeout, e.cfg.TTL/3), func(ctx context.Context) core.Event {
+		l.startStatement(e.store.SlowTimeout(2, usualPollTimeout, e.cfg.TTL/3), func(ctx context.Context) core.Event {
 			done, err := e.store.Revoke(ctx, a.Row)
 			return core.RevokeResult{Done: done, Err: errorText(err)}
 		})
@@ -344,8 +346,6 @@ func (l *loop) startStatement(timeout time.Duration, fn func(ctx context.Context
 
 // poll reads the lease. It first creates the tables if they may be missing.
 func (l *loop) poll(ctx context.Context) core.Event {
-	defer l.pollTimeout.Record(time.Now())
-
 	e := l.e
 	if !l.migrated {
 		if err := applyMigrations(ctx, e.cfg.DB); err != nil {

@@ -226,6 +226,8 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		}
 		defer leave()
 	}
+	defer c.TimeReads(m.pool)()
+
 	var last error
 	var streak dialect.Streak
 	var nextLog time.Time

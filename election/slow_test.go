@@ -23,6 +23,12 @@ type slowDB struct {
 	delay atomic.Int64
 }
 
+// newSlowDB gives db several connections, as the pool of a server has.
+func newSlowDB(db *sqlx.DB) *slowDB {
+	db.SetMaxOpenConns(8)
+	return &slowDB{DB: db}
+}
+
 func (db *slowDB) setDelay(d time.Duration) { db.delay.Store(int64(d)) }
 
 func (db *slowDB) Conn(ctx context.Context) (*sql.Conn, error) {
@@ -132,7 +138,7 @@ func TestLongTTLOutlastsAPause(t *testing.T) {
 func TestLongTTLElectsOnASlowDatabase(t *testing.T) {
 	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
 		c := electiontest.New()
-		db := &slowDB{DB: open()}
+		db := newSlowDB(open())
 		long := func(cfg *election.Config) {
 			cfg.DB = db
 			cfg.TTL = 30 * time.Second
@@ -156,7 +162,7 @@ func TestLongTTLElectsOnASlowDatabase(t *testing.T) {
 func TestLongTTLKeepsAMutexOnASlowDatabase(t *testing.T) {
 	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
 		const ttl = 30 * time.Second
-		db := &slowDB{DB: open()}
+		db := newSlowDB(open())
 		before := mustLock(t, db, "before", ttl)
 
 		db.setDelay(5 * time.Second)
@@ -187,7 +193,7 @@ func TestHangingRenewalOfALongTTLDelaysNoOtherCall(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulated(t, func(t *testing.T, open func() *sqlx.DB) {
-				db := &slowDB{DB: open()}
+				db := newSlowDB(open())
 				long := mustLock(t, db, "long", 5*time.Minute)
 
 				db.setDelay(time.Hour)
@@ -199,7 +205,8 @@ func TestHangingRenewalOfALongTTLDelaysNoOtherCall(t *testing.T) {
 	}
 }
 
-func TestFencedTransactionMayIdleForTheTTL(t *testing.T) {
+// A frozen transaction blocks the writers of its rows, so a long TTL must not prolong it.
+func TestFencedTransactionMayIdleForThreeSeconds(t *testing.T) {
 	t.Parallel()
 	driver, dsn := lab.Database(t)
 	db := openPostgres(t, driver, dsn)
@@ -211,5 +218,5 @@ func TestFencedTransactionMayIdleForTheTTL(t *testing.T) {
 
 	var timeout string
 	require.NoError(t, tx.Get(&timeout, `SHOW idle_in_transaction_session_timeout`))
-	require.Equal(t, "45s", timeout)
+	require.Equal(t, "3s", timeout)
 }

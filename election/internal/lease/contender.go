@@ -38,8 +38,6 @@ type Contender struct {
 	watch
 	began    time.Time // when this call first read seen; since may be from an earlier call
 	watching bool      // this call has chosen to count from began; see excludesFailback
-
-	readTimeout, tenureTimeout, takeTimeout AdaptiveTimeout
 }
 
 // NewContender returns a contender for the mutex called name. pool identifies the pool of db.
@@ -186,11 +184,10 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 
 // read returns the row on the master, and the result of noteServer.
 func (c *Contender) read(ctx context.Context) (o observation, serverAge time.Duration, err error) {
-	short, cancel := context.WithTimeout(ctx, c.readTimeout.Next(c.Timeout(baseTTL), c.TTL))
+	short, cancel := context.WithTimeout(ctx, c.SlowTimeout(2, c.Timeout(baseTTL), c.TTL))
 	defer cancel()
-	defer c.readTimeout.Record(time.Now())
 
-	o, err = c.observe(short)
+	o, err = c.timedObserve(short)
 	if err != nil {
 		if ctx.Err() == nil {
 			sightings.forget(c.pool, c.Name)
@@ -208,16 +205,18 @@ func (c *Contender) read(ctx context.Context) (o observation, serverAge time.Dur
 func (c *Contender) take(ctx context.Context) (*Grant, error) {
 	// A cancelled COMMIT may have succeeded, which would leave the mutex locked for a TTL.
 	usual := c.Timeout(2 * baseTTL)
-	ctx, cancel := interruptible(context.WithoutCancel(ctx), usual, c.takeTimeout.Next(usual, 2*c.TTL), ctx.Done())
+	ctx, cancel := interruptible(context.WithoutCancel(ctx), usual, c.SlowTimeout(16, usual, 2*c.TTL), ctx.Done())
 	defer cancel()
-	defer c.takeTimeout.Record(time.Now())
 
+	began := time.Now()
 	sweepErr := c.sweep(ctx, c.seen.Identity)
 	got, err := c.takeWithError(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)
 	switch got.Outcome {
 	case core.Granted:
 		sightings.forget(c.pool, c.Name)
-		return c.grant(got, sweepErr), nil
+		g := c.grant(got, sweepErr)
+		g.took = time.Since(began)
+		return g, nil
 	case core.Lost:
 		return nil, nil
 	case core.Blocked:

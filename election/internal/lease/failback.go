@@ -52,9 +52,8 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 
 	// Over a slow link, a short call would always end within these statements if it could cancel them.
 	usual := c.Timeout(baseTTL)
-	ctx, cancel := interruptible(context.WithoutCancel(ctx), usual, c.tenureTimeout.Next(usual, c.TTL), ctx.Done())
+	ctx, cancel := interruptible(context.WithoutCancel(ctx), usual, c.SlowTimeout(4, usual, c.TTL), ctx.Done())
 	defer cancel()
-	defer c.tenureTimeout.Record(time.Now())
 
 	current, err := c.readTenure(ctx, o)
 	if err != nil {

@@ -19,6 +19,7 @@ type Grant struct {
 	SweepErr error // why the rows of unused mutexes were not deleted
 
 	pool    any
+	took    time.Duration // of the acquisition
 	clock   func() core.Now
 	shared  *renewalConn // nil: each statement borrows a connection
 	renewer *renewer
@@ -97,7 +98,7 @@ func (c *Contender) yieldToRenewals(ctx context.Context) {
 // renewal that the database has answered, report receives the time at which it was sent, and false
 // if the mutex was lost. Neither function may block. Call Keep at most once.
 func (g *Grant) Keep(ctx context.Context, valid func() bool, report func(sent core.Now, held bool)) {
-	r := &renewal{Grant: g, ctx: ctx, valid: valid, report: report}
+	r := &renewal{Grant: g, ctx: ctx, valid: valid, report: report, validFrom: g.Sent}
 	r.due = time.Now().Add(r.interval() - g.clock().ElapsedAsObserver(g.Sent))
 	g.renewer.add(r)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -41,15 +40,16 @@ type renewer struct {
 	wg   sync.WaitGroup
 
 	// Only the goroutine uses these.
-	failing   bool            // the last renewal failed
-	batchSize int             // maxBatch, or 1 if the server lacks the syntax for batches
-	timeout   AdaptiveTimeout // of renewals
+	failing   bool          // the last renewal failed
+	batchSize int           // maxBatch, or 1 if the server lacks the syntax for batches
+	attempt   time.Duration // of the last renewal, whatever its result
 
 	mu       sync.Mutex
 	running  bool
 	renewals map[*Grant]*renewal
 	nextDue  time.Time // no renewal is due before this time
 	releases []*release
+	response time.Duration // of the latest acquisition or renewal, or 0 if that failed
 }
 
 // renewal is a grant that is being kept. See Grant.Keep.
@@ -59,6 +59,8 @@ type renewal struct {
 	valid  func() bool
 	report func(sent core.Now, held bool)
 	due    time.Time // guarded by renewer.mu
+
+	validFrom core.Now // when the last accepted write was sent; only the goroutine uses it
 }
 
 // interval is at most a second, because releases that cannot read the holder's TTL take over after
@@ -80,6 +82,7 @@ func (w *renewer) add(r *renewal) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.renewals[r.Grant] = r
+	w.response = r.took
 	if !w.running || r.due.Before(w.nextDue) {
 		w.nextDue = r.due
 	}
@@ -231,12 +234,11 @@ func (w *renewer) renewBatch(batch []*renewal) {
 		grants[i], sent[i] = r.Grant, r.clock()
 	}
 
-	// A renewal that takes longer than usual gives way to a new grant or a release.
 	ctx, usual := statementBounds(first.ctx, grants)
-	ctx, cancel := interruptible(ctx, usual, w.renewalTimeout(usual), w.wake)
+	ctx, cancel := w.renewalContext(ctx, usual, batch)
 	defer cancel()
 	results, err := w.write(ctx, grants, (*Store).renewAll)
-	w.timeout.Record(began)
+	w.noteAttempt(time.Since(began), err)
 
 	wasFailing := w.failing
 	if w.failing = err != nil; w.failing && !wasFailing {
@@ -247,6 +249,7 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	}
 	for i, result := range results {
 		if result != skipped {
+			batch[i].validFrom = sent[i]
 			batch[i].report(sent[i], result == written)
 		}
 	}
@@ -259,21 +262,6 @@ func (w *renewer) renewBatch(batch []*renewal) {
 			r.due = next
 		}
 	}
-}
-
-// renewalTimeout lets a slow renewal take a third of the shortest TTL among the mutexes that are held.
-func (w *renewer) renewalTimeout(usual time.Duration) time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.releases) > 0 || len(w.renewals) == 0 {
-		return usual
-	}
-
-	shortest := time.Duration(math.MaxInt64)
-	for g := range w.renewals {
-		shortest = min(shortest, g.Store.TTL)
-	}
-	return w.timeout.Next(usual, shortest/3)
 }
 
 func (w *renewer) releaseBatch(batch []*release) {

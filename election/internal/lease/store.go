@@ -45,7 +45,8 @@ type Store struct {
 	// MinTimeout lengthens the timeouts that detect a stalled client or server. Only tests set it.
 	MinTimeout time.Duration
 
-	pin *Pin
+	pin   *Pin
+	reads *readTime // nil without TimeReads
 	// stamp returns the lock_session value of a new term. It is nil except for mutexes.
 	stamp func() string
 	// warmConn and freshConn are the highest numbers of connections whose server was found older and
@@ -91,7 +92,7 @@ func (s *Store) Close() {
 
 // Poll reads the lease, and creates its rows if they do not exist.
 func (s *Store) Poll(ctx context.Context) (core.Row, error) {
-	seen, err := s.observe(ctx)
+	seen, err := s.timedObserve(ctx)
 	return seen.Row, err
 }
 

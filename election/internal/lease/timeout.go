@@ -2,25 +2,109 @@ package lease
 
 import (
 	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
-// An AdaptiveTimeout bounds a statement that is repeated. It starts short, so that a dead connection
-// is replaced soon, and grows while responses are slow, so that a long TTL takes effect. It is not
-// safe for concurrent use.
-type AdaptiveTimeout struct {
-	last time.Duration
+// A readTime is how long the database takes to respond to a read. Timeouts grow with it, so that a
+// long TTL takes effect. Only a response counts: after silence, a connection must be replaced soon.
+type readTime struct {
+	last atomic.Int64 // a time.Duration, or 0 if it is unknown
+
+	mu     sync.Mutex
+	cancel context.CancelFunc // not nil while measure waits for its response
+	wg     sync.WaitGroup
 }
 
-// Next returns twice the duration of the last attempt, at most limit, but at least usual.
-func (t *AdaptiveTimeout) Next(usual, limit time.Duration) time.Duration {
-	return max(usual, min(2*t.last, limit))
+var readTimes shared[*readTime]
+
+// TimeReads lets the Store's timeouts grow with slow reads, until stop is called. The Stores that
+// have the same key share their measurements.
+func (s *Store) TimeReads(key any) (stop func()) {
+	t, _ := readTimes.join(key, func() (*readTime, error) { return new(readTime), nil })
+	s.reads = t
+
+	return func() {
+		last := false
+		readTimes.leave(key, func() { last = true })
+		if last {
+			t.stopMeasuring()
+			t.wg.Wait()
+		}
+	}
 }
 
-// Record notes the end of an attempt, whatever its result.
-func (t *AdaptiveTimeout) Record(began time.Time) { t.last = time.Since(began) }
+// SlowTimeout returns the time that n reads take, at most limit, but at least usual.
+func (s *Store) SlowTimeout(n int64, usual, limit time.Duration) time.Duration {
+	if s.reads == nil {
+		return usual
+	}
+	return max(usual, min(time.Duration(n*s.reads.last.Load()), limit))
+}
+
+// timedObserve calls observe, and updates the readTime.
+func (s *Store) timedObserve(ctx context.Context) (observation, error) {
+	t := s.reads
+	if t == nil || s.TTL <= baseTTL {
+		return s.observe(ctx)
+	}
+
+	began, before := time.Now(), t.last.Load()
+	o, err := s.observe(ctx)
+	switch {
+	case err == nil:
+		t.stopMeasuring()
+		t.last.Store(int64(time.Since(began)))
+	case errors.Is(err, context.DeadlineExceeded):
+		t.last.CompareAndSwap(before, 0)
+		t.measure(ctx, connbudget.Pool{DB: connbudget.For(ctx, s.DB), Dialect: s.Dialect, Part: t}, s.TTL)
+	}
+	return o, err
+}
+
+// measure tells a slow database from a silent one, with one statement that waits beside the retries.
+// It leaves them a connection.
+func (t *readTime) measure(ctx context.Context, pool connbudget.Pool, limit time.Duration) {
+	if size := connbudget.Size(pool.DB); size > 0 && size-pool.Stats().InUse < 2 {
+		return
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.cancel != nil {
+		return
+	}
+
+	ctx, t.cancel = context.WithTimeout(context.WithoutCancel(ctx), limit)
+	t.wg.Go(func() {
+		began := time.Now()
+		_, err := withConn(ctx, &Pin{pool: pool}, func(c *connbudget.Conn) (bool, error) {
+			c.NoPark = true
+			return queryBool(ctx, c, `SELECT 1=1`)
+		})
+		if err == nil {
+			t.last.Store(int64(2 * time.Since(began))) // A read can take several round trips.
+		}
+
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.cancel()
+		t.cancel = nil
+	})
+}
+
+func (t *readTime) stopMeasuring() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.cancel != nil {
+		t.cancel()
+	}
+}
 
 // interruptible is like context.WithTimeout. Once usual has passed, interrupt also ends the context.
 func interruptible(ctx context.Context, usual, timeout time.Duration, interrupt <-chan struct{}) (context.Context, context.CancelFunc) {
@@ -29,9 +113,7 @@ func interruptible(ctx context.Context, usual, timeout time.Duration, interrupt 
 		return ctx, cancel
 	}
 
-	done := make(chan struct{})
 	go func() {
-		defer close(done)
 		if backoff.Sleep(ctx, usual) != nil {
 			return
 		}
@@ -42,8 +124,5 @@ func interruptible(ctx context.Context, usual, timeout time.Duration, interrupt 
 		}
 	}()
 
-	return ctx, func() {
-		cancel()
-		<-done // It must not receive a signal that is meant for the caller.
-	}
+	return ctx, cancel
 }

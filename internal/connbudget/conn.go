@@ -112,13 +112,15 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 
 // giveUp parks the connection of a late call, unless closing it costs nothing. Closing costs a
 // reserved connection its place in a full pool, and leaves a session waiting on MySQL or a client in a
-// pooler. Without a Share, nothing would free a parked connection before a pgxpool is closed.
+// pooler. Without a Share, nothing would free a parked connection before a pgxpool is closed. The
+// program's own calls have no bound, so they would fill its pool if PostgreSQL parked them too.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
 	k.failure = c.budget.lateError(ctx)
 
 	timedOut := ctx.Err() != context.Canceled
-	sessionWouldStay := timedOut && (c.pool.Dialect == dialect.MySQL || c.budget.attended())
+	clientMayStay := c.pool.Governs(ctx) && c.budget.attended()
+	sessionWouldStay := timedOut && (c.pool.Dialect == dialect.MySQL || clientMayStay)
 	switch {
 	case c.NoPark || c.pool.Dialect == dialect.SQLite:
 		c.abort(k)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // queueTimeout is how long a login shows that a pooler is alive.
@@ -74,6 +75,10 @@ func (b *budget) askPool(ctx context.Context, pool Pool) (activity, bool) {
 			return activity{}, false
 		}
 		if time.Since(q.sent) < inquiryInterval(pool) {
+			longWait := time.Since(q.sent) >= flushTimeout
+			if longWait && !acceptsLogin(ctx, pool) && !closed(q.done) {
+				return activity{}, false
+			}
 			continue
 		}
 
@@ -87,6 +92,23 @@ func (b *budget) askPool(ctx context.Context, pool Pool) (activity, bool) {
 		}
 	}
 	return q.seen, q.ok
+}
+
+// acceptsLogin reports whether a pooler still seems to be there. It sends no statement, so even a
+// paused one forgets the client.
+func acceptsLogin(ctx context.Context, pool Pool) bool {
+	if pool.Busy() || stats(pool.DB).Idle > 0 {
+		return true // The pool would not log in.
+	}
+
+	ctx, cancel := cpulag.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	c, err := pool.borrow(ctx)
+	if err != nil {
+		return pool.Busy() || dialect.PoolerFull(err)
+	}
+	c.Discard()
+	return true
 }
 
 // canWaitInQueue reports whether the parts still run, and leave a place for the next inquiry.

@@ -129,6 +129,21 @@ func TestPoolLeavesAPoolerThatIsLostDuringAPause(t *testing.T) {
 	})
 }
 
+func TestPoolNoticesThatAPausedPoolerTakesNoLogins(t *testing.T) {
+	onPooledNodes(t, twoPoolsOnPostgres, func(t *testing.T, n *pooledNode) {
+		n.command("PAUSE")
+		time.Sleep(12 * time.Second)
+		n.front.Cut()
+		time.Sleep(6 * time.Second)
+
+		n.front.Silence()
+		n.command("RESUME")
+		n.front.Heal()
+		promptly(t, 10*time.Second, "the node works", n.works)
+		n.front.Close()
+	})
+}
+
 func TestPoolRecoversFromAServerThatIsLostBehindAPooler(t *testing.T) {
 	setups := map[string]poolSetup{
 		"pgx":            poolSetups["pgx"],

@@ -96,6 +96,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	defer stop()
 	watching.Go(func() { a.warnOfOvercommit(running) })
 	watching.Go(func() { poolwatch.Run(running, a.db, dialectOf(a.db), a.log) })
+	cfg.Parts = append(cfg.Parts, endOfWatch(stop))
 
 	if err := nines.Run(ctx, cfg); err != nil {
 		_ = a.release() // nothing was closed if cfg is invalid, or after a crash in a test
@@ -103,6 +104,12 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	}
 	return nil
 }
+
+// endOfWatch is the part that is closed first. A pgxpool among the others would wait for the
+// connections of the watch.
+type endOfWatch func()
+
+func (stop endOfWatch) Close() { stop() }
 
 // prepare does what must precede the first request.
 func (a *App) prepare(ctx context.Context) error {

@@ -16,7 +16,7 @@ import (
 
 const (
 	// A sweep keeps each connection for shortHold, so that the pool must give it another one. While
-	// some are read-only, it waits for those in use for longHold.
+	// some are read-only, it waits for those of a full pool for longHold.
 	shortHold, longHold = 20 * time.Millisecond, 200 * time.Millisecond
 	// maxOpened bounds the connections that a sweep may open in order to reach all others.
 	maxOpened = 32
@@ -24,9 +24,12 @@ const (
 
 var errInconclusive = errors.New("the test has failed, but no login was refused")
 
+// readOnlySQL ignores a mode that the program has set for its own session.
 var readOnlySQL = map[dialect.Dialect]string{
-	dialect.Postgres: `current_setting('transaction_read_only')='on'`,
-	dialect.MySQL:    `@@read_only OR @@innodb_read_only`,
+	dialect.Postgres: `CASE WHEN current_setting('transaction_read_only')='off' THEN false
+		ELSE pg_is_in_recovery() OR
+		(SELECT reset_val='on' FROM pg_settings WHERE name='default_transaction_read_only') END`,
+	dialect.MySQL: `@@read_only OR @@innodb_read_only`,
 }
 
 // A server is where one connection leads.
@@ -35,8 +38,7 @@ type server struct {
 	readOnly bool
 }
 
-// A sweeper moves one pool off a read-only server. While it knows no connection that takes writes,
-// it replaces only one for each test, so a database that is read-only on purpose keeps its sessions.
+// A sweeper moves one pool off a read-only server.
 type sweeper struct {
 	pool   connbudget.Pool
 	router connbudget.Router // nil for an ordinary pool
@@ -47,6 +49,10 @@ type sweeper struct {
 
 	// incomplete is set from a read-only connection until a sweep has missed none that was in use.
 	incomplete bool
+
+	// suspects is the number of connections that were open when the sweeps began. The program opens
+	// more while a sweep holds the idle ones, so the pool would keep growing if each took them all.
+	suspects int
 
 	// A pgxpool hides its idle connections. It differs from a pool that keeps none by reusing them.
 	hidesIdle bool
@@ -74,9 +80,6 @@ func (s *sweeper) test(ctx context.Context) (found server, err error) {
 	var queryErr error
 	err = s.pool.Do(ctx, func(c *connbudget.Conn) error {
 		found, queryErr = s.ask(ctx, c)
-		if found.readOnly && !s.failed && s.router == nil {
-			c.Spoil()
-		}
 		return queryErr
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -84,6 +87,14 @@ func (s *sweeper) test(ctx context.Context) (found server, err error) {
 	}
 	if err == nil || dialect.PoolerLostServer(err) {
 		return found, err
+	}
+
+	// A router waits for its master, so a refusal that has just begun looks like a timeout. By the
+	// next test, a peer with the same fault could already have handed its work to this node.
+	if s.router != nil {
+		if _, fault := s.router.MasterFault(); fault != nil {
+			return found, fault
+		}
 	}
 
 	// MySQL's driver reports its own timeouts as broken connections, so a refusal must be prompt.
@@ -114,6 +125,45 @@ func (s *sweeper) noteReuse(c *connbudget.Conn) {
 	}
 }
 
+// search is a sweep that includes a new connection, since only that follows the server's name. If
+// it finds no master, it leaves the pool no larger than it was.
+func (s *sweeper) search(ctx context.Context, first server) []server {
+	if s.router != nil {
+		return nil
+	}
+
+	before := s.pool.Stats()
+	atLimit := before.MaxOpenConnections > 0 && before.OpenConnections >= before.MaxOpenConnections
+	needsRoom := atLimit || s.hidesIdle
+	if needsRoom && !s.failed {
+		s.closeReadOnly(ctx, 1)
+	}
+
+	found := s.sweep(ctx, first)
+	if !s.mixed && !s.failed {
+		after := s.pool.Stats()
+		s.closeReadOnly(ctx, min(after.Idle, after.OpenConnections-before.OpenConnections))
+	}
+	return found
+}
+
+// closeReadOnly takes a connection n times, and closes it if it is read-only.
+func (s *sweeper) closeReadOnly(ctx context.Context, n int) {
+	waiting, cancel := cpulag.WithTimeout(ctx, testTimeout)
+	defer cancel()
+
+	for range n {
+		c, found := s.take(ctx, waiting)
+		if c == nil {
+			return
+		}
+		if found.readOnly {
+			c.Spoil()
+		}
+		c.Release()
+	}
+}
+
 // sweep tests the available connections at once, and returns their servers. If the pool reaches a
 // master, it closes those that are read-only. first is the result of the preceding test.
 func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
@@ -131,10 +181,17 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 	var seen roles
 	seen.add(first)
 	allIdle := s.pool.Stats().InUse == 0
-	n := s.width(first)
+	if s.suspects == 0 || first.readOnly {
+		s.suspects = s.pool.Stats().OpenConnections
+	}
+
+	n, queues := s.width(first)
+	if connbudget.IsBackgroundPool(s.pool.DB) {
+		queues = false // Its statements are short, and the program's pool is waiting for the result.
+	}
 	results := make(chan *server, n)
 	for range n {
-		go func() { results <- s.visit(ctx, waiting, &seen) }()
+		go func() { results <- s.visit(ctx, waiting, &seen, queues) }()
 	}
 	for range n {
 		if result := <-results; result != nil {
@@ -166,8 +223,9 @@ func (r *roles) add(s server) {
 
 func (r *roles) mixed() bool { return r.master.Load() && r.readOnly.Load() }
 
-// visit tests one connection, if the pool gives it before waiting ends. It returns nil on failure.
-func (s *sweeper) visit(ctx, waiting context.Context, seen *roles) *server {
+// take returns a connection and its server, if the pool gives one before waiting ends. It returns nil
+// on failure.
+func (s *sweeper) take(ctx, waiting context.Context) (*connbudget.Conn, server) {
 	var found server
 	c, err := s.pool.Try(waiting, func(c *connbudget.Conn) (err error) {
 		ctx, cancel := cpulag.WithTimeout(ctx, testTimeout)
@@ -177,46 +235,45 @@ func (s *sweeper) visit(ctx, waiting context.Context, seen *roles) *server {
 		found, err = s.ask(ctx, c)
 		return err
 	})
+	if c != nil && err != nil {
+		c.End(err)
+		return nil, found
+	}
+	return c, found
+}
+
+// visit tests one connection for a sweep. It returns nil on failure.
+func (s *sweeper) visit(ctx, waiting context.Context, seen *roles, queues bool) *server {
+	c, found := s.take(ctx, waiting)
 	if c == nil {
 		return nil
 	}
-	defer c.End(err)
-	if err != nil {
-		return nil
-	}
+	defer c.Release()
 
 	seen.add(found)
 	_ = backoff.Sleep(ctx, shortHold)
 	switch mixed := s.mixed || seen.mixed(); {
 	case mixed && found.readOnly:
 		c.Spoil()
-	case mixed:
+	case mixed && queues:
 		_ = backoff.Sleep(ctx, longHold)
 	}
 	return &found
 }
 
-// width returns the number of connections that a sweep asks for.
-func (s *sweeper) width(first server) int {
-	if s.hidesIdle {
-		if first.readOnly || s.mixed {
-			return maxOpened
-		}
-		return connbudget.Size(s.pool.DB)
-	}
-
-	// A connection that is in constant use is never idle. It goes only to a caller that waits for
-	// it, and callers wait only at the pool's limit.
+// width returns the number of connections that a sweep asks for, and whether it waits in the pool's
+// queue for those in use.
+func (s *sweeper) width(first server) (n int, queues bool) {
 	stats := s.pool.Stats()
-	room := stats.MaxOpenConnections - stats.OpenConnections
-	worthFilling := s.mixed && room <= maxOpened
-	reachesLimit := room <= 0 || worthFilling
-	if stats.MaxOpenConnections > 0 && stats.InUse > 0 && reachesLimit {
-		return stats.MaxOpenConnections
-	}
+	metReadOnly := first.readOnly || s.mixed
 
-	if first.readOnly {
-		return stats.Idle + 1 // Only a new connection follows the name.
+	switch {
+	case s.hidesIdle && metReadOnly:
+		return maxOpened, true
+	case s.hidesIdle, s.pool.Busy():
+		return connbudget.Size(s.pool.DB), true
+	case first.readOnly:
+		return stats.Idle + 1, false
 	}
-	return stats.Idle
+	return min(stats.Idle, s.suspects), false
 }

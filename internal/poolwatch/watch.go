@@ -2,7 +2,7 @@
 // two seconds, and acts on the result:
 //
 //	Result              Action
-//	a read-only server  It replaces one connection, to learn whether the server's name has moved.
+//	a read-only server  It looks for a master with a new connection, first of the background pool.
 //	a new master        It closes the connections to read-only servers; see sweeper.
 //	a closed session    It tries the next connection, as database/sql does.
 //	no response         Package connbudget finds and closes the silent connections.
@@ -27,8 +27,9 @@ const (
 	// testInterval keeps the cost at one statement a second with pgx, which first sends a ping.
 	testInterval = 2 * time.Second
 	testTimeout  = 2 * time.Second
-	// A sweep misses the connections that are in use. So after a change of master, sweeps follow each
-	// other at sweepInterval for sweepTime, and for up to extraSweepTime while they miss some.
+	// A sweep misses the connections that are in use. So after a change of master, sweeps go on for
+	// sweepTime. While they may have missed a read-only one, they follow each other at sweepInterval,
+	// and go on for up to extraSweepTime.
 	sweepInterval, sweepTime = 250 * time.Millisecond, 10 * time.Second
 	extraSweepTime           = time.Minute
 )
@@ -70,11 +71,16 @@ func Run(ctx context.Context, db connbudget.DB, d dialect.Dialect, log *slog.Log
 			publish(db, history.record(refusal != nil, time.Now()), refusal, log)
 		}
 
+		ended := time.Now()
+		if w.hasMaster && w.program.mixed {
+			w.program.intercept(ctx, w.sweepUntil)
+		}
+
 		interval := testInterval
-		if w.sweeping() && w.hasMaster {
+		if w.sweeping() && w.hasMaster && w.program.incomplete {
 			interval = sweepInterval
 		}
-		_ = backoff.Sleep(ctx, interval)
+		_ = backoff.Sleep(ctx, interval-time.Since(ended))
 	}
 }
 
@@ -95,31 +101,71 @@ func (w *watch) round(ctx context.Context) error {
 	w.note(first)
 
 	w.hasMaster = !first.readOnly
-	if first.readOnly || w.sweeping() {
-		for _, s := range w.program.sweep(ctx, first) {
-			w.note(s)
-			w.hasMaster = w.hasMaster || !s.readOnly
+	if first.readOnly {
+		return w.findMaster(ctx, first)
+	}
+	if !w.sweeping() {
+		w.program.suspects = 0
+		if w.background != nil {
+			w.background.suspects = 0
 		}
-	}
-
-	settled := w.hasMaster && !w.sweeping()
-	if w.background == nil || settled {
 		return nil
 	}
 
-	other, err := w.background.test(ctx)
-	if err != nil {
+	for _, s := range w.program.sweep(ctx, first) {
+		w.note(s)
+	}
+	if w.background != nil { // Its polls can leave connections on the old master too.
+		w.backgroundMaster(ctx)
+	}
+	return nil
+}
+
+// findMaster follows a test that has found a read-only server. It leaves the program's connections
+// alone until the background pool has found a master. A single pool must look for itself, and its
+// failing heartbeats close its connections in any case.
+func (w *watch) findMaster(ctx context.Context, first server) error {
+	if w.background != nil && !w.knowsSuccessor(ctx, first) {
 		return nil
 	}
-	if w.sweeping() { // Its polls can leave connections on the old master too.
-		w.background.sweep(ctx, other)
-	}
 
-	sameServer := first.id != "" && first.id == other.id // Then only the user is read-only.
-	if !w.hasMaster && !other.readOnly && !sameServer {
+	for _, s := range w.program.search(ctx, first) {
+		w.note(s)
+		w.hasMaster = w.hasMaster || !s.readOnly
+	}
+	if w.background != nil && !w.hasMaster {
 		return errOldMaster
 	}
 	return nil
+}
+
+// knowsSuccessor reports whether the background pool reaches another server that takes writes.
+func (w *watch) knowsSuccessor(ctx context.Context, old server) bool {
+	master, ok := w.backgroundMaster(ctx)
+	sameServer := old.id != "" && old.id == master.id // Then only the user is read-only.
+	return ok && !sameServer
+}
+
+// backgroundMaster repairs the background pool, and returns the master that it reaches, if any.
+func (w *watch) backgroundMaster(ctx context.Context) (_ server, ok bool) {
+	first, err := w.background.test(ctx)
+	if err != nil {
+		return server{}, false
+	}
+
+	if !first.readOnly {
+		if w.sweeping() {
+			w.background.sweep(ctx, first)
+		}
+		return first, true
+	}
+
+	for _, s := range w.background.search(ctx, first) {
+		if !s.readOnly {
+			return s, true
+		}
+	}
+	return server{}, false
 }
 
 // note starts the sweeps if s has become a master. A name for several masters does so once for each.

@@ -59,19 +59,21 @@ func (t *Topic) add(s *Subscriber) {
 
 // remove deletes a subscriber and keeps those that have received the current event in front.
 func (t *Topic) remove(s *Subscriber) {
-	move := func(to, from int) int {
-		t.Subs[to] = t.Subs[from]
-		t.Subs[to].index = to
-		return from
-	}
-	i := s.index
-	if i < t.served {
+	if s.index < t.served {
 		t.served--
-		i = move(i, t.served)
+		t.swap(s.index, t.served)
 	}
-	i = move(i, len(t.Subs)-1)
-	t.Subs[i] = nil
-	t.Subs = t.Subs[:i]
+
+	last := len(t.Subs) - 1
+	t.swap(s.index, last)
+	t.Subs[last] = nil
+	t.Subs = t.Subs[:last]
+}
+
+func (t *Topic) swap(i, j int) {
+	t.Subs[i], t.Subs[j] = t.Subs[j], t.Subs[i]
+	t.Subs[i].index = i
+	t.Subs[j].index = j
 }
 
 // handleEventLocked delivers an event of a small topic and queues one of a large topic.

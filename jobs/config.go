@@ -71,8 +71,11 @@ type Config struct {
 	// up to 10,000. nil is {"default": 100}. [Runner.SetConcurrency] changes it later. Each
 	// function of [Runner.Every] and [Runner.Cron] has one more worker of its own, unless
 	// NoDedicatedWorkers is set. Jobs start more slowly while those of their kind make goroutines
-	// wait over 100 ms for a processor.
+	// wait over 100 ms for a processor, unless NoPacing is set.
 	Queues map[string]int
+	// NoPacing starts each claimed job at once, even while others of its kind overbook the processors.
+	// Many jobs that compute can then delay the heartbeats until the node loses its lease.
+	NoPacing bool
 	// NoDedicatedWorkers makes the calls of [Runner.Every] and [Runner.Cron] use the workers of the
 	// queue "default", so that its number in Queues bounds them too. A call then takes the next
 	// free worker, ahead of the backlog, and so can be delayed by long jobs. Between two calls of

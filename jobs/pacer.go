@@ -25,6 +25,7 @@ type pacer struct {
 	executor *executor
 	attempts *attemptSet
 	measure  func() cpulag.Turn
+	off      bool // Config.NoPacing
 	wakeup   signal
 	workers  sync.WaitGroup // counts a job from add until its result is submitted
 
@@ -36,7 +37,7 @@ type pacer struct {
 
 func (r *Runner) newPacer() *pacer {
 	return &pacer{
-		executor: r.executor, attempts: r.attempts, measure: r.measureTurn,
+		executor: r.executor, attempts: r.attempts, measure: r.measureTurn, off: r.cfg.NoPacing,
 		wakeup: newSignal(), lines: map[lineKey]*line{}, procs: runtime.GOMAXPROCS(0),
 	}
 }
@@ -44,7 +45,7 @@ func (r *Runner) newPacer() *pacer {
 // add starts a claimed job, now or later.
 func (p *pacer) add(ctx context.Context, e *execution) {
 	p.workers.Add(1)
-	if e.punctual {
+	if p.off || e.punctual {
 		go p.work(ctx, e, nil)
 		return
 	}

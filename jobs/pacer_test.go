@@ -22,9 +22,14 @@ type pacedRunner struct {
 	finish             chan struct{}
 }
 
-func startPaced(t *testing.T, b *testbed, opts *jobs.WorkerOptions) *pacedRunner {
+func startPaced(t *testing.T, b *testbed, opts *jobs.WorkerOptions, changes ...func(*jobs.Config)) *pacedRunner {
 	r := &pacedRunner{finish: make(chan struct{})}
-	r.Runner = b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 100, "mail": 100} })
+	r.Runner = b.runner(func(cfg *jobs.Config) {
+		cfg.Queues = map[string]int{"default": 100, "mail": 100}
+		for _, change := range changes {
+			change(cfg)
+		}
+	})
 	r.SetTurns(func() cpulag.Turn {
 		time.Sleep(time.Millisecond)
 		n := int(r.computing.Load())
@@ -102,5 +107,15 @@ func TestRateLimitedJobsAreNotHeld(t *testing.T) {
 
 		r.enqueue(t, 20, "default")
 		require.EqualValues(t, 10, r.computing.Load())
+	})
+}
+
+func TestNoPacingStartsAllJobs(t *testing.T) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
+		r := startPaced(t, b, nil, func(cfg *jobs.Config) { cfg.NoPacing = true })
+		defer close(r.finish)
+
+		r.enqueue(t, 100, "default")
+		require.EqualValues(t, 100, r.computing.Load())
 	})
 }

@@ -155,6 +155,7 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 		}
 		fault, err = FaultNone, &partialError{err}
 	}()
+
 	if err := x.fn(tx); err != nil {
 		fault := failures.fault(err)
 		if fault == FaultNone && !failures.interrupted(err) {
@@ -171,22 +172,36 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 	if err = tx.Commit(); err == nil {
 		return FaultNone, nil
 	}
+
 	aborted := context.Cause(txCtx)
 	if aborted == sqlconn.ErrEnded {
 		aborted = nil
 	}
+	disconnected := t.classify(err) == FaultConnection
 	if rc != nil {
-		rc.locked = aborted != nil || t.classify(err) == FaultConnection
+		rc.locked = aborted != nil || disconnected
 	}
-	noResponse := t.classify(err) == FaultConnection && !dialect.NotSent(err) || (ctx.Err() != nil || aborted != nil) && !errors.Is(err, sql.ErrTxDone)
-	if !noResponse || x.idempotent || errors.Is(err, sqlconn.ErrMarker) {
+
+	// The server may have committed if COMMIT was sent and its response did not arrive. database/sql
+	// returns ErrTxDone without sending it.
+	lostInFlight := disconnected && !dialect.NotSent(err)
+	canceled := ctx.Err() != nil || aborted != nil
+	canceledInFlight := canceled && !errors.Is(err, sql.ErrTxDone)
+	noResponse := lostInFlight || canceledInFlight
+
+	// The marker is written before COMMIT, so nothing is committed if that write fails.
+	mayHaveCommitted := noResponse && !errors.Is(err, sqlconn.ErrMarker)
+	safeToRepeat := !mayHaveCommitted || x.idempotent
+	if safeToRepeat {
 		return failed(fmt.Errorf("dbrouter: run tx: commit: %w", err))
 	}
+
 	r.reportFailure(t.master, err)
 	// A fenced master is still running, and may have committed what the new master lacks.
 	if rc == nil || ctx.Err() != nil || aborted == errFenced {
 		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w", unknownOutcome(err))
 	}
+
 	committed, lookupErr := r.confirm(ctx, t, rc)
 	if lookupErr != nil {
 		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w; looking up its commit marker: %v", unknownOutcome(err), lookupErr)

@@ -102,56 +102,95 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 
 // missed reads the rows of a gap. If the gap follows no message, they are those sent since a time.
 func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]row, error) {
-	last, err := o.table.find(ctx, gap.Topic, gap.After, gap.Position)
-	switch {
-	case err != nil:
+	last, err := o.lastReceived(ctx, gap, since)
+	if err != nil {
 		return nil, err
-	case last == nil && (gap.After != "" || o.cfg.Topics == nil):
-		return nil, unfilled("the client's last message is not in the outbox")
-	case gap.After == "":
-		last = &row{rowKey: rowKey{createdAt: since}, sentAt: since, at: gap.Position}
 	}
-	if last.at.Epoch == gap.Position.Epoch && last.at.Offset > gap.Position.Offset {
-		// Either the client received this row as a fill, or the row reuses the ID of an expired
-		// one.
-		at := wsfanout.Position{Epoch: gap.Position.Epoch, Offset: max(gap.Position.Offset, 1)}
-		if kept, err := o.table.hasPosition(ctx, gap.Topic, 1, at); err != nil {
-			return nil, err
-		} else if !kept {
-			return nil, unfilled("the message at the client's position is not in the outbox")
-		}
+	from, err := o.fillStart(ctx, gap, last)
+	if err != nil {
+		return nil, err
 	}
+
 	// Whatever followed the last message was sent after that message was created.
-	from := last.at
-	if last.id != 0 && gap.Position.Offset > 0 && gap.Position.Epoch != last.at.Epoch {
-		// The client may have received it just before a crash of all nodes, after which it was
-		// relayed again. Messages that were then pending with it may have changed places.
-		known, err := o.table.hasPosition(ctx, gap.Topic, last.createdAt, gap.Position)
-		if err != nil {
-			return nil, err
-		} else if !known {
-			if err := o.checkNotReused(ctx, gap, last); err != nil {
-				return nil, err
-			}
-			from = wsfanout.Position{}
-		}
-	}
 	rows, tooMany, err := o.table.sentSince(ctx, gap.Topic, last.createdAt, from)
 	if err != nil {
 		return nil, err
 	}
-	switch now, err := o.table.clock(ctx); {
-	case err != nil:
+
+	// The clock is read after the rows, so that none can have expired unnoticed in between.
+	now, err := o.table.clock(ctx)
+	if err != nil {
 		return nil, err
-	case tooMany:
+	}
+	if tooMany {
 		return nil, errTooMany
-	case last.sentAt < now-o.cfg.Retention.Microseconds():
+	}
+	if last.sentAt < now-o.cfg.Retention.Microseconds() {
 		return nil, unfilled("the gap is older than the retention")
 	}
-	rows = slices.DeleteFunc(rows, func(r row) bool {
-		return r.at == last.at || from == last.at && r.precedes(*last)
-	})
-	return inLogOrder(rows), nil
+
+	orderKnown := from == last.at
+	received := func(r row) bool {
+		earlier := orderKnown && r.precedes(*last)
+		return earlier || r.at == last.at
+	}
+	return inLogOrder(slices.DeleteFunc(rows, received)), nil
+}
+
+// lastReceived returns the row of the client's last message. If the gap follows no message, it
+// returns a placeholder without an ID, which has the client's position and the time since.
+func (o *Outbox) lastReceived(ctx context.Context, gap wsfanout.Gap, since int64) (*row, error) {
+	last, err := o.table.find(ctx, gap.Topic, gap.After, gap.Position)
+	if err != nil {
+		return nil, err
+	}
+
+	// Without Config.Topics, only a row shows that the topic uses the outbox.
+	followsMessage := gap.After != ""
+	needsRow := followsMessage || o.cfg.Topics == nil
+	if needsRow && last == nil {
+		return nil, unfilled("the client's last message is not in the outbox")
+	}
+	if !followsMessage {
+		return &row{rowKey: rowKey{createdAt: since}, sentAt: since, at: gap.Position}, nil
+	}
+
+	aheadOfClient := last.at.Epoch == gap.Position.Epoch && last.at.Offset > gap.Position.Offset
+	if !aheadOfClient {
+		return last, nil
+	}
+
+	// Either the client received this row as a fill, or the row reuses the ID of an expired one.
+	at := wsfanout.Position{Epoch: gap.Position.Epoch, Offset: max(gap.Position.Offset, 1)}
+	kept, err := o.table.hasPosition(ctx, gap.Topic, 1, at)
+	if err != nil {
+		return nil, err
+	}
+	if !kept {
+		return nil, unfilled("the message at the client's position is not in the outbox")
+	}
+	return last, nil
+}
+
+// fillStart returns the position after which the client has missed rows. That is the position of
+// last, or zero if the client may also lack rows that now precede it.
+func (o *Outbox) fillStart(ctx context.Context, gap wsfanout.Gap, last *row) (wsfanout.Position, error) {
+	inOtherEpoch := last.id != 0 && gap.Position.Offset > 0 && gap.Position.Epoch != last.at.Epoch
+	if !inOtherEpoch {
+		return last.at, nil
+	}
+
+	known, err := o.table.hasPosition(ctx, gap.Topic, last.createdAt, gap.Position)
+	if err != nil {
+		return wsfanout.Position{}, err
+	}
+	if known {
+		return last.at, nil
+	}
+
+	// The client may have received last just before a crash of all nodes, after which it was relayed
+	// again. Messages that were then pending with it may have changed places.
+	return wsfanout.Position{}, o.checkNotReused(ctx, gap, last)
 }
 
 // precedes reports whether r is known to have been published before another sent row of its topic.

@@ -114,10 +114,18 @@ func (c *channel) nextRow(flags byte, share int, now time.Time) (r row, ok bool)
 	if len(b) == header && (c.ackBy.IsZero() || now.Before(c.ackBy)) {
 		return row{}, false
 	}
+
 	c.sent++
-	c.used, c.wrote, c.owed, c.ackBy = now, now, 0, time.Time{}
+	c.used = now
+	c.wrote = now
+
+	// The header acknowledges all rows that were read.
+	c.owed = 0
+	c.ackBy = time.Time{}
+
 	if len(b) > header {
-		c.unacked, c.inFlight = append(c.unacked, sentRow{c.sent, len(b)}), c.inFlight+len(b)
+		c.unacked = append(c.unacked, sentRow{c.sent, len(b)})
+		c.inFlight += len(b)
 		if c.waiting.IsZero() {
 			c.waiting = now
 		}
@@ -135,24 +143,37 @@ func (c *channel) receive(e *Endpoint, r row, now time.Time) (flags byte, err er
 	if err != nil {
 		return 0, err
 	}
-	progress := !c.open
+
+	progress := !c.open // The peer's first row responds to the opening.
+	c.open = true
+	c.read = r.seq
+	c.used = now
 	c.pushes = m.flags&flagPushes != 0
-	c.read, c.used, c.open, c.pace = r.seq, now, true, paceOf(m.flags)
-	for ; len(c.unacked) > 0 && c.unacked[0].seq <= m.ack; progress = true {
-		c.inFlight, c.unacked = c.inFlight-c.unacked[0].size, c.unacked[1:]
+	c.pace = paceOf(m.flags)
+
+	// Acknowledged rows leave the window, and the wait for the others starts again.
+	for len(c.unacked) > 0 && c.unacked[0].seq <= m.ack {
+		c.inFlight -= c.unacked[0].size
+		c.unacked = c.unacked[1:]
+		progress = true
 	}
 	if len(c.unacked) == 0 {
 		c.waiting = time.Time{}
 	} else if progress {
 		c.waiting = now
 	}
+
+	// Only a row with frames needs an acknowledgement.
 	if len(m.frames) > 0 {
-		if c.owed += len(r.data); c.owed >= window/4 {
-			c.ackBy, c.urgent = now, true
+		c.owed += len(r.data)
+		if c.owed >= window/4 {
+			c.ackBy = now
+			c.urgent = true
 		} else if c.ackBy.IsZero() {
 			c.ackBy = now.Add(ackDelay)
 		}
 	}
+
 	for _, f := range m.frames {
 		c.handleFrame(e, f)
 	}

@@ -97,15 +97,27 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 			d.flushPresenceLocked()
 		}
 	}
+
 	old := s.id
 	delete(d.attached, old)
 	d.nextID++
 	s.id = d.nextID
 	d.attached[s.id] = s
-	s.state, s.ref, s.lastID, s.filled, s.fills = stateAttaching, ref, at.Last, nil, nil
-	s.reattached, s.answered, s.replay, s.slow = false, false, true, false
+
+	// The new request waits for its response, and then replays from its cursor.
+	s.state = stateAttaching
+	s.ref = ref
+	s.answered = false
+	s.reattached = false
+	s.replay = true
+	s.lastID = at.Last
+
+	// What was fetched for the old position no longer applies, and neither does its lag.
+	s.filled = nil
+	s.fills = nil
 	s.page = nil
 	s.notStored = false
+	s.slow = false
 	s.lag = nil
 
 	// A gateway's client learns of a gap only if its attempt to resume fails.

@@ -17,6 +17,24 @@ const (
 	stepClose  = "closing parts"
 )
 
+// A fraction is a part of a duration.
+type fraction struct{ numerator, denominator time.Duration }
+
+func (f fraction) of(d time.Duration) time.Duration { return d / f.denominator * f.numerator }
+
+var (
+	// maxStepTime is how much of the remaining time one step may take, in case it is stuck.
+	maxStepTime = fraction{2, 3}
+	// orderedStopTime is how much of a step's time its tasks take turns, before the rest overlap.
+	orderedStopTime = fraction{1, 4}
+	// orderedDrainTime is the same for the drains of the program's own parts.
+	orderedDrainTime = fraction{2, 3}
+	// maxPoolTime is how much a pool of workers may take of the time that later steps do not reserve.
+	maxPoolTime = fraction{19, 20}
+	// paceMargin is how much longer a worker may need to stop than the one before it.
+	paceMargin = fraction{1, 8}
+)
+
 // A step is the tasks of a shutdown that share a deadline.
 type step struct {
 	name    string
@@ -80,7 +98,8 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 	drains = append(drains, task{&part{name: stepOwn}, func(ctx context.Context) error {
 		deadline, _ := ctx.Deadline()
 		limit := time.Until(deadline)
-		runTasks(ctx, ownDrains, limit/3*2, limit, func(error) {}) // a stuck one leaves the others time
+		ordered := orderedDrainTime.of(limit) // a stuck one leaves the others time
+		runTasks(ctx, ownDrains, ordered, limit, func(error) {})
 		return nil
 	}})
 
@@ -108,9 +127,14 @@ func (p plan) reserve() (sum time.Duration) {
 // work has the given reserve.
 func (p plan) allowance(deadline time.Time, reserve time.Duration) time.Duration {
 	left := time.Until(deadline)
-	// The lower bound gives a step its chance after the process has been stalled.
-	share := time.Duration(float64(left) * float64(reserve) / float64(reserve+p.reserve()+1))
-	return min(left/3*2, max(left-p.reserve(), share))
+	unreserved := left - p.reserve()
+
+	// After the process has been stalled, the reserves may exceed what is left. Each step then gets
+	// its chance in proportion to its reserve.
+	allReserves := reserve + p.reserve() + time.Nanosecond // never zero
+	proportional := time.Duration(float64(left) * float64(reserve) / float64(allReserves))
+
+	return min(maxStepTime.of(left), max(unreserved, proportional))
 }
 
 // run takes the steps and reports the tasks that fail or do not finish in time.
@@ -121,7 +145,7 @@ func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 		p = p[1:]
 
 		limit := p.allowance(deadline, s.reserve)
-		ordered := limit / 4
+		ordered := orderedStopTime.of(limit)
 		if s.name == stepServer {
 			ordered = 0 // a server must not accept requests while another finishes its own
 		}
@@ -132,10 +156,15 @@ func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 		// all can still finish. If that moment has passed, they gain nothing by overlapping.
 		pace := time.Since(began)
 		pool := p.poolOf(s)
-		limit = (time.Until(deadline) - p[len(pool):].reserve()) / 20 * 19
-		if len(pool) > 1 && pace < limit && pace*time.Duration(len(pool)) > limit {
-			runTasks(ctx, pool, limit-pace-pace/8, limit, fail)
-			p = p[len(pool):]
+		afterPool := p[len(pool):]
+		poolLimit := maxPoolTime.of(time.Until(deadline) - afterPool.reserve())
+
+		fitsInTurns := pace*time.Duration(len(pool)) <= poolLimit
+		fitsAtOnce := pace < poolLimit
+		if len(pool) > 1 && !fitsInTurns && fitsAtOnce {
+			lastStart := poolLimit - pace - paceMargin.of(pace)
+			runTasks(ctx, pool, lastStart, poolLimit, fail)
+			p = afterPool
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"sync"
 	"sync/atomic"
 
 	"github.com/nines-go/nines"
@@ -17,22 +18,28 @@ import (
 )
 
 // addFiles reads the file that was last stored, and stores another. Each file contains its key.
+// Neither step waits for the other, because a check can only report the stall of calls that are made.
 func (p *program) addFiles(ctx context.Context) {
 	p.files = must(p.app.Files(ctx, nil))
 
 	var last atomic.Value
 	p.onWebNodes("files", p.borrowing(func(ctx context.Context, r *record) error {
+		var reading sync.WaitGroup
+		var readErr error
 		if key, ok := last.Load().(string); ok {
-			if err := p.compareFile(ctx, r, key); err != nil {
-				return err
-			}
+			reading.Go(func() {
+				defer p.borrow()()
+				readErr = p.compareFile(ctx, r, key)
+			})
 		}
 
 		_, err := p.files.WriteFile(ctx, r.Name, []byte(r.Name), nil)
 		if err == nil {
 			last.Store(r.Name)
 		}
-		return err
+
+		reading.Wait()
+		return errors.Join(err, readErr)
 	}))
 }
 

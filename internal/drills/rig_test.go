@@ -153,7 +153,7 @@ func (r *rig) startServers(e event) {
 	r.history = laws.History{
 		Nodes: nodeNames, Web: webNames, Subscribers: slices.Concat(webNames, []string{slowSubscriber}),
 		MaxSessions: len(nodeNames) * s.maxSessions(), KeepsAbandoned: s.driver == "mysql", Shares: s.shares(),
-		RepeatsWrites: s.pool != "router",
+		RepeatsWrites: s.pool != "router", ReusesClosed: s.driver == "pgx" && s.pool == "",
 	}
 
 	if s.redis {
@@ -226,8 +226,12 @@ func (r *rig) conclude() (final *laws.History) {
 	}
 	r.await(laws.Bound, func(h *laws.History) bool {
 		sampled := h.End > h.Settled+2*time.Second
-		return sampled && len(h.FailingChecks())+len(hanging(h))+len(h.Unreturned()) == 0
+		return sampled && len(h.FailingChecks())+len(hanging(h)) == 0
 	})
+
+	// Each slow heartbeat lets the library keep what it has borrowed for another 5 s, so a busy machine
+	// postpones the return. A connection that has leaked never returns.
+	r.await(rigTimeout, func(h *laws.History) bool { return len(h.Unreturned()) == 0 || h.Stuck() })
 
 	// A job may first wait for its lease to expire, and then for its backoff.
 	r.await(2*laws.Bound, func(h *laws.History) bool {

@@ -36,7 +36,7 @@ func (h *History) judgeGuest(violate report) {
 }
 
 func (h *History) mayFail(r Record) bool {
-	if !h.Spares(r.Op, r.Node, r.Start, r.End) || h.namesFault(r.Err) {
+	if !h.Spares(r.Op, r.Node, r.Start, r.End) || h.namesFault(r.Err) || h.gotClosedConnections(r) {
 		return true
 	}
 

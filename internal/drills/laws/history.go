@@ -37,6 +37,7 @@ type History struct {
 	MaxSessions    int              // what the pools allow together
 	KeepsAbandoned bool             // the server keeps the session of a waiting statement whose client has gone
 	RepeatsWrites  bool             // database/sql repeats a plain statement whose connection breaks
+	ReusesClosed   bool             // the pool passes on a connection that a timeout has closed
 	Shares         map[string]Share // by the Name of their samples
 	Subscribers    []string         // the Node of each subscriber's records
 

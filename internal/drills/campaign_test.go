@@ -28,6 +28,7 @@ type campaign struct {
 
 	mu      sync.Mutex
 	passed  int
+	known   int // the runs that had only known violations
 	failed  []cell
 	starved []cell // their first runs are void
 }
@@ -40,7 +41,7 @@ func (p *campaign) resume(t *testing.T, journal string, cells []cell, runs int) 
 	for _, c := range cells {
 		result := recorded[c.name()]
 		p.earlier += result.Runs
-		if result.Failures > 0 {
+		if result.Failures > result.Known {
 			p.failedEarlier = append(p.failedEarlier, c.name())
 		}
 		for range runs - result.Runs {
@@ -78,6 +79,7 @@ func (p *campaign) run(t *testing.T, c cell, mayRepeat bool) {
 		run.Stalls = nil
 	} else {
 		run.Starved = mayRepeat && o.void(c.event)
+		run.Known = onlyKnown(c.name(), o.violations)
 	}
 
 	p.mu.Lock()
@@ -89,6 +91,15 @@ func (p *campaign) run(t *testing.T, c cell, mayRepeat bool) {
 	if run.Starved {
 		fmt.Printf("%-44s starved, to be repeated alone (%v; %s)\n", c.name(), o.machine, o.summary())
 		p.starved = append(p.starved, c)
+		return
+	}
+
+	if run.Known {
+		fmt.Printf("%-44s has only known violations (%v)\n", c.name(), o.machine)
+		for _, v := range o.violations {
+			fmt.Printf("    %v\n", v)
+		}
+		p.known++
 		return
 	}
 
@@ -125,7 +136,8 @@ func (p *campaign) conclude(t *testing.T) {
 			strings.Join(p.failedEarlier, " "), *out)
 	}
 
-	fmt.Printf("Runs: %d passed, %d failed, %d starved and repeated alone", p.passed, len(p.failed), len(p.starved))
+	fmt.Printf("Runs: %d passed, %d failed, %d with known violations, %d starved and repeated alone",
+		p.passed, len(p.failed), p.known, len(p.starved))
 	if p.earlier > 0 {
 		fmt.Printf("; %d from the journal, with %d failed cells", p.earlier, len(p.failedEarlier))
 	}

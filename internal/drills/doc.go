@@ -11,6 +11,9 @@
 // the event alone, never from what the library is seen to do. The function stall in
 // servers_test.go is the shortest example.
 //
+// A violation that has a known cause and no cure yet belongs in known_test.go. Its cell stays red,
+// but only other violations fail the run.
+//
 // The taught setups get a new event unless it is special, and so does any setup that names it. Then
 // run make drills-matrix, or TestMatrixIsCurrent fails, and add a row to the tables of
 // docs/reliability.md. A new guarantee needs a fault in plants_test.go that breaks it.

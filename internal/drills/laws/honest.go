@@ -105,7 +105,8 @@ func (h *History) judgeReadiness(node string, violate report) {
 			return (f.Node == node || f.Node == "" && f.Stops) && f.overlaps(first.Start-Bound, second.End)
 		})
 		if failed(first) && failed(second) && first.Start >= h.Start && !own {
-			violate(first.End, "%s was unready without a fault of its own: %s", node, second.Err)
+			failures := slices.DeleteFunc(probes[i-1:], func(r Record) bool { return !failed(r) })
+			violate(first.End, "%s was unready without a fault of its own, in %d probes: %s", node, len(failures), second.Err)
 			return
 		}
 	}

@@ -23,6 +23,7 @@ type Run struct {
 
 	Code    string `json:",omitempty"` // a hash of the library and the drills, if it is known
 	Starved bool   `json:",omitempty"` // the machine was starved, so the run is void
+	Known   bool   `json:",omitempty"` // it has failed, but only with violations that the drills list
 }
 
 func (r Run) hasCode(code string) bool { return code != "" && r.Code == code }
@@ -71,6 +72,7 @@ func Recorded(journal, code string) (map[string]Result, error) {
 type Result struct {
 	Runs     int                `json:"runs"`
 	Failures int                `json:"failures"`          // the runs that broke a law, or could not be judged
+	Known    int                `json:"known,omitempty"`   // those of the failures that had only listed violations
 	Broken   []string           `json:"broken,omitempty"`  // the laws that any run has violated
 	Stalls   map[string]float64 `json:"stalls,omitempty"`  // the longest of each part, in seconds
 	Starved  int                `json:"starved,omitempty"` // the void runs, which count for nothing else
@@ -85,6 +87,9 @@ func (r Result) with(run Run) Result {
 	r.Runs++
 	if len(run.Broken) > 0 || run.Stalls == nil {
 		r.Failures++
+	}
+	if run.Known {
+		r.Known++
 	}
 
 	r.Broken = slices.Concat(r.Broken, run.Broken)

@@ -1,0 +1,111 @@
+package drills
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/drills/matrix"
+)
+
+// A knownViolation has a known cause and no cure yet. Its cell is red in the picture, but the run of
+// the drills does not fail.
+type knownViolation struct {
+	cells string // a pattern for the whole name of a cell
+	law   string // never Safe
+	text  string // a pattern for the whole text of the violation
+	most  int    // how often one run may have it
+}
+
+// knownViolations must agree with "Failing cells" in docs/reliability.md.
+var knownViolations = []knownViolation{
+	// After the outage, the new leader waits out the old lease before it serves requests. The check
+	// passes meanwhile, because the leader is known.
+	{
+		cells: `pgbouncer/full-pooler`, law: laws.Honest, most: 2,
+		text: `proxy on web\d made no progress for 1[5-9]\.\d s, but the check "leader" passed`,
+	},
+
+	// One node's check still gets a connection that a request returns, so its peer seems to be the
+	// only one whose pool is full.
+	{
+		cells: `(one-pool-)?(pgx|pq|mysql)/full-pool(\+.*)?`, law: laws.Honest, most: 1,
+		text: `web\d was unready without a fault of its own, in [2-4] probes: 503 Service Unavailable: ` +
+			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
+	},
+
+	// A statement crosses the server's notice that it closes the session. lib/pq reports that like any
+	// lost connection, so the router cannot know that a repetition is safe.
+	{
+		cells: `router-pq/idle-timeout`, law: laws.Guest, most: 1,
+		text: `[a-z ]+ on \w+ failed, although the event spared it: .*the connection was lost during the statement`,
+	},
+	{
+		cells: `router-pq/idle-timeout`, law: laws.Quiet, most: 1,
+		text: `\w+ logged ".*" (without a fault|in a clean stop): WARN .*the connection was lost during the statement`,
+	},
+}
+
+func matchesWhole(pattern, text string) bool {
+	return regexp.MustCompile(`^(?:` + pattern + `)$`).MatchString(text)
+}
+
+// onlyKnown reports whether a run of a cell has violations, and all of them are known.
+func onlyKnown(cell string, violations []laws.Violation) bool {
+	seen := make([]int, len(knownViolations))
+	for _, v := range violations {
+		i := slices.IndexFunc(knownViolations, func(k knownViolation) bool {
+			return k.law == v.Law && matchesWhole(k.cells, cell) && matchesWhole(k.text, v.Text)
+		})
+		if i < 0 || seen[i] == knownViolations[i].most {
+			return false
+		}
+		seen[i]++
+	}
+	return len(violations) > 0
+}
+
+func TestKnownViolationsHaveCellsAndAreSafe(t *testing.T) {
+	for _, k := range knownViolations {
+		require.NotEmpty(t, cellsWhere(allCells(), func(c cell) bool { return matchesWhole(k.cells, c.name()) }), k.cells)
+		require.NotEqual(t, laws.Safe, k.law, k.cells)
+		require.False(t, matchesWhole(k.text, "any text"), k.cells)
+	}
+}
+
+func TestKnownViolationExcusesNoOther(t *testing.T) {
+	const cell = "pgbouncer/full-pooler"
+	known := laws.Violation{Law: laws.Honest, Text: `proxy on web2 made no progress for 17.2 s, but the check "leader" passed`}
+	longer := laws.Violation{Law: laws.Honest, Text: `proxy on web2 made no progress for 27.2 s, but the check "leader" passed`}
+	otherLaw := laws.Violation{Law: laws.Back, Text: known.Text}
+
+	require.True(t, onlyKnown(cell, []laws.Violation{known, known}))
+	require.False(t, onlyKnown(cell, nil))
+	require.False(t, onlyKnown(cell, []laws.Violation{known, known, known}))
+	require.False(t, onlyKnown(cell, []laws.Violation{known, longer}))
+	require.False(t, onlyKnown(cell, []laws.Violation{otherLaw}))
+	require.False(t, onlyKnown(cell+"+freeze", []laws.Violation{known}))
+}
+
+func TestKnownViolationStaysRedAndFailsNoResumedRun(t *testing.T) {
+	journal := filepath.Join(t.TempDir(), "runs.jsonl")
+	for _, run := range []matrix.Run{{Cell: "pgx/kill", Known: true}, {Cell: "pgx/cut", Known: true}, {Cell: "pgx/cut"}} {
+		run.Code = "new"
+		run.Broken = []string{laws.Honest}
+		run.Stalls = map[string]time.Duration{}
+		require.NoError(t, matrix.Append(journal, run))
+	}
+
+	p := &campaign{code: "new"}
+	require.Empty(t, p.resume(t, journal, []cell{cellNamed(t, "pgx/kill"), cellNamed(t, "pgx/cut")}, 1))
+	require.Equal(t, []string{"pgx/cut"}, p.failedEarlier)
+
+	results, err := matrix.Recorded(journal, p.code)
+	require.NoError(t, err)
+	require.Equal(t, 1, results["pgx/kill"].Failures)
+}

@@ -135,3 +135,33 @@ func TestPoolOnAFullServerStopsNoWork(t *testing.T) {
 	first.route.Disconnect()
 	requireUndisturbed(t, first, second)
 }
+
+func TestPoolKeepsMutexesWhileTheBackgroundPoolIsRefused(t *testing.T) {
+	onSetups(t, "pgx libpq mysql", 0, func(t *testing.T, s *site) {
+		ctx := timing.Context(t)
+		background := s.route()
+		app := s.worker(s.dsn, background.dsn, nil)
+		lock := func(name string) *election.Lock {
+			mutex, err := app.Mutex(name, &election.MutexOptions{TTL: time.Minute})
+			require.NoError(t, err)
+			held, err := mutex.Lock(ctx)
+			require.NoError(t, err)
+			return held
+		}
+		number := func(query string) (n int64) {
+			require.NoError(t, app.DB().QueryRow(query+` name LIKE '%report%'`).Scan(&n))
+			return n
+		}
+		beats := func() int64 { return number(`SELECT min(beat) FROM nines_lease_beats WHERE`) }
+
+		first := lock("report-1")
+		background.Close()
+		awaitCalls(t, 3, beats)
+		second := lock("report-2")
+		awaitCalls(t, 3, beats)
+
+		require.NoError(t, first.Unlock(ctx))
+		require.NoError(t, second.Unlock(ctx))
+		require.Zero(t, number(`SELECT count(*) FROM nines_lease_beats WHERE holder<>'' AND`))
+	})
+}

@@ -110,13 +110,8 @@ func (g *Grant) Release(ctx context.Context) error {
 		return err
 	}
 
-	// The program's pool has acquired the mutex, and may still work. A node that can acquire but not
-	// release would keep its peers from every mutex that it uses.
-	s := New(g.Store.DB, g.Store.Dialect, g.Store.Name, g.Store.TTL)
-	s.Unpin()
-	s.noWAL.Store(g.Store.noWAL.Load())
-	s.strict.Store(g.Store.strict.Load())
-	if s.Release(connbudget.OnProgramPool(ctx), g.Term, g.Holder, "") != nil {
+	s, ctx := g.Store.onProgramPool(ctx)
+	if s.Release(ctx, g.Term, g.Holder, "") != nil {
 		return err
 	}
 	return nil

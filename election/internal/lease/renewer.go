@@ -237,7 +237,7 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	ctx, usual := statementBounds(first.ctx, grants)
 	ctx, cancel := w.renewalContext(ctx, usual, batch)
 	defer cancel()
-	results, err := w.write(ctx, grants, (*Store).renewAll)
+	results, err := w.write(ctx, grants, (*Store).renewOnEitherPool)
 	w.noteAttempt(time.Since(began), err)
 
 	wasFailing := w.failing

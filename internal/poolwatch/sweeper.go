@@ -42,6 +42,8 @@ type server struct {
 type sweeper struct {
 	pool   connbudget.Pool
 	router connbudget.Router // nil for an ordinary pool
+	// report, if not nil, receives the results of a sweep as they come. The last may wait for seconds.
+	report func(context.Context, server)
 
 	// These describe the last sweep.
 	mixed  bool // it has found both a master and a read-only server
@@ -132,6 +134,10 @@ func (s *sweeper) search(ctx context.Context, first server) []server {
 		return nil
 	}
 
+	if !s.hidesIdle && connbudget.KeepsNoneIdle(s.pool.DB) {
+		_, _ = s.test(ctx) // It takes two tests to recognize a pgxpool.
+	}
+
 	before := s.pool.Stats()
 	atLimit := before.MaxOpenConnections > 0 && before.OpenConnections >= before.MaxOpenConnections
 	needsRoom := atLimit || s.hidesIdle
@@ -194,8 +200,13 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 		go func() { results <- s.visit(ctx, waiting, &seen, queues) }()
 	}
 	for range n {
-		if result := <-results; result != nil {
-			found = append(found, *result)
+		result := <-results
+		if result == nil {
+			continue
+		}
+		found = append(found, *result)
+		if s.report != nil {
+			s.report(ctx, *result)
 		}
 	}
 

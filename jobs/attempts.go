@@ -241,6 +241,18 @@ func (s *attemptSet) findStuck() (stuck []*execution) {
 	return stuck
 }
 
+// unrecorded returns the jobs whose results the recorder has tried to write for the given time.
+func (s *attemptSet) unrecorded(age time.Duration) (ids []int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, e := range s.running {
+		if at := e.firstWrite.Load(); at != nil && time.Since(*at) >= age {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // stats returns the values of Stats.Room, for the given queues, and of Stats.Running.
 func (s *attemptSet) stats(queues []string) (room map[string]int64, running []RunningInfo) {
 	room = map[string]int64{}

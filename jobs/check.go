@@ -41,7 +41,7 @@ const lateSlot = time.Minute
 // The error is only a warning if no node schedules, slots are late, ready jobs have no worker, a
 // worker is stuck, the connection pool is too small or lets the workers exceed the server's limit,
 // indexes or a schedule's time zone are missing, an old snapshot slows the database, or claims,
-// schedules or enqueues have made no progress for 10 s.
+// results, schedules or enqueues have made no progress for 10 s.
 func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
@@ -77,6 +77,10 @@ func (r *Runner) Check(ctx context.Context) error {
 	stalled := cmp.Or(r.claiming.Check("no claim"), r.ticking.Check("no round of the scheduler"), r.enqueuing.Check("no enqueue"))
 	if stalled != nil {
 		warn(stalled.Error(), health.Remedy(stalled))
+	}
+	if ids := r.attempts.unrecorded(r.times.lateResult); len(ids) > 0 {
+		warn(fmt.Sprintf("the result of job %d could not be recorded for more than %v (%d in all)", slices.Min(ids), r.times.lateResult, len(ids)),
+			"end any open transaction that has locked the job or its table, and see the log for errors of the database")
 	}
 	if schedulers == 0 {
 		warn("no node schedules: recurring jobs do not start",

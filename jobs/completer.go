@@ -14,8 +14,8 @@ import (
 const lockWarningDelay = 3 * time.Second
 
 // completer collects the results of attempts into batches for the recorder. If another transaction
-// has locked a job, the completer postpones its result and retries it on a separate goroutine, so
-// that it delays no other result.
+// has locked a job, or the database does not accept its result, the completer retries that result
+// on a separate goroutine, so that it delays no other.
 type completer struct {
 	*env
 	recorder *recorder
@@ -53,18 +53,18 @@ func (c *completer) run(results <-chan result) {
 	}
 }
 
-// record records a batch, and postpones the results of locked jobs.
+// record records a batch, and keeps the results that the recorder postpones.
 func (c *completer) record(batch []result) {
-	locked := c.recorder.record(c.runCtx, batch)
-	if len(locked) == 0 {
+	postponed := c.recorder.record(c.runCtx, batch)
+	if len(postponed) == 0 {
 		return
 	}
-	for i := range locked {
-		locked[i].logAt = time.Now().Add(lockWarningDelay)
+	for i := range postponed {
+		postponed[i].logAt = time.Now().Add(lockWarningDelay)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.postponed = append(c.postponed, locked...)
+	c.postponed = append(c.postponed, postponed...)
 	if !c.active {
 		c.active = true
 		c.retrier.Go(c.retryPostponed)
@@ -109,38 +109,85 @@ func (c *completer) mayWait() bool {
 // keyWaitPause separates two waits for a unique key, each of which delays all postponed results.
 const keyWaitPause = 700 * time.Millisecond
 
-// retryPostponed retries the postponed results with backoff until none is left. On MySQL it also
-// records them singly, because one locked job can fail a whole batch.
+// retryPostponed retries the postponed results with backoff until none is left.
 func (c *completer) retryPostponed() {
 	keys := store.KeyWaiter{Pause: keyWaitPause}
 	for n, left := 0, c.takePostponed(nil); len(left) > 0; n, left = n+1, c.takePostponed(left) {
 		time.Sleep(backoff.Delay(n, 5*time.Millisecond, 100*time.Millisecond))
 		last := c.graceExpired()
-		_ = keys.Each(c.store, len(left), func(i int) error {
-			res := left[i]
-			res.waitForKey = true
-			if c.mayWait() && len(c.recorder.record(c.runCtx, []result{res})) == 0 {
-				left[i].e = nil
-			}
-			return nil
-		})
-		left = slices.DeleteFunc(left, func(res result) bool { return res.e == nil })
-		var locked []result
-		for batch := range slices.Chunk(left, completeBatch) {
-			locked = append(locked, c.recorder.record(c.runCtx, batch)...)
-		}
-		left = locked[:0]
-		for _, res := range locked {
-			if last || !res.logAt.IsZero() && time.Now().After(res.logAt) {
-				c.log.Warn("jobs: cannot record a result because an open transaction has locked the job",
-					"job", res.e.id, "kind", res.e.kind, "retrying", !last)
-				res.logAt = time.Time{}
-			}
-			if last {
-				c.attempts.remove(res.e)
+
+		var due, aside []result
+		for _, res := range left {
+			if res.failures == 0 || last { // The last try waits for no backoff.
+				due = append(due, res)
 			} else {
-				left = append(left, res)
+				aside = append(aside, res)
 			}
+		}
+		left = append(c.retry(&keys, due), c.retryAside(&keys, aside)...)
+
+		for i := range left {
+			c.logDelay(&left[i], last)
+		}
+		if last {
+			for _, res := range left {
+				c.recorder.forget(res)
+			}
+			left = nil
 		}
 	}
+}
+
+// retry retries results, and returns those that are postponed again. On MySQL it also records
+// them singly, because one locked job can fail a whole batch.
+func (c *completer) retry(keys *store.KeyWaiter, results []result) (left []result) {
+	_ = keys.Each(c.store, len(results), func(i int) error {
+		if !c.mayWait() {
+			return nil
+		}
+
+		results[i].waitForKey = true
+		again := c.recorder.record(c.runCtx, results[i:i+1])
+		results[i] = result{}
+		if len(again) > 0 {
+			results[i] = again[0]
+			results[i].waitForKey = false
+		}
+		return nil
+	})
+
+	results = slices.DeleteFunc(results, func(res result) bool { return res.e == nil })
+	for batch := range slices.Chunk(results, completeBatch) {
+		left = append(left, c.recorder.record(c.runCtx, batch)...)
+	}
+	return left
+}
+
+// retryAside is retry for results that were set aside, which it tries singly and in turns.
+// Each try can take a whole timeout, so it returns to the other results after a second.
+func (c *completer) retryAside(keys *store.KeyWaiter, results []result) (left []result) {
+	slices.SortFunc(results, func(a, b result) int { return a.retryAt.Compare(b.retryAt) })
+
+	began := time.Now()
+	for len(results) > 0 && !results[0].retryAt.After(began) && time.Since(began) < time.Second {
+		results[0].retryAt = began
+		left = append(left, c.retry(keys, results[:1])...)
+		results = results[1:]
+	}
+	return append(left, results...)
+}
+
+// logDelay logs once that a result is late, and again after its last try.
+func (c *completer) logDelay(res *result, last bool) {
+	late := !res.logAt.IsZero() && time.Now().After(res.logAt)
+	if !late && !last {
+		return
+	}
+
+	msg := "jobs: cannot record a result because an open transaction has locked the job"
+	if res.failures > 0 {
+		msg = "jobs: cannot record a result because the database does not accept it"
+	}
+	c.log.Warn(msg, "job", res.e.id, "kind", res.e.kind, "retrying", !last)
+	res.logAt = time.Time{}
 }

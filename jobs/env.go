@@ -50,11 +50,12 @@ type times struct {
 	isolation     time.Duration // how long an attempt delays a suspect's start, and the reverse
 	stuck         time.Duration // how long a worker may take to return after its context has ended
 
-	record   time.Duration // the timeout for writing a batch of results
-	leave    time.Duration // the timeout for deleting this node's row at the end of Run or Step
-	lastTry  time.Duration // the timeout for a write that must not delay a stop or a failing call
-	progress time.Duration // how long Progress waits for the database
-	census   time.Duration // how long a census may keep the claimer from its other queues
+	record     time.Duration // the timeout for writing a batch of results
+	lateResult time.Duration // how long the write of a result may take before Check warns
+	leave      time.Duration // the timeout for deleting this node's row at the end of Run or Step
+	lastTry    time.Duration // the timeout for a write that must not delay a stop or a failing call
+	progress   time.Duration // how long Progress waits for the database
+	census     time.Duration // how long a census may keep the claimer from its other queues
 }
 
 var defaultTimes = times{
@@ -62,6 +63,7 @@ var defaultTimes = times{
 	queryTimeout: 20 * time.Second, prune: 30 * time.Second,
 	fastHeartbeat: 200 * time.Millisecond, isolation: 3 * time.Second, stuck: 3 * time.Second,
 	record: 10 * time.Second, leave: 5 * time.Second, lastTry: time.Second, census: time.Second,
+	lateResult: health.StallAfter,
 	// The worker's own transaction may have the pool's last connection, or SQLite's write lock.
 	progress: time.Second,
 }
@@ -75,6 +77,7 @@ func init() {
 		t.lease, t.queryTimeout, t.record = stretch.Timeout, stretch.Timeout, stretch.Timeout
 		t.leaseMargin, t.leave, t.lastTry = time.Minute, time.Minute, time.Minute
 		t.stuck, t.progress, t.census = time.Minute, time.Minute, time.Minute
+		t.lateResult = stretch.Timeout
 		r.store.IdleTimeout, r.store.BatchWait = stretch.Timeout, stretch.Timeout
 		r.measureTurn = func() cpulag.Turn { return cpulag.Turn{Queue: cpulag.TakeTurn().Queue} }
 	})

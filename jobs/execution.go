@@ -40,9 +40,10 @@ type execution struct {
 	began        time.Time     // the time of the claim, or the end of that delay
 	startDelay   time.Duration // how long the job was due before it began
 	cancel       context.CancelCauseFunc
-	completing   atomic.Bool // CompleteTx was called
-	savedInTx    atomic.Bool // SaveTx was called
-	returned     atomic.Bool // the worker has returned
+	completing   atomic.Bool               // CompleteTx was called
+	savedInTx    atomic.Bool               // SaveTx was called
+	returned     atomic.Bool               // the worker has returned
+	firstWrite   atomic.Pointer[time.Time] // when the recorder first tried to write the result
 	ctxErr       func() error
 	overrun      overrun // guarded by attemptSet.mu
 

@@ -16,6 +16,12 @@ func (r *Runner) SetLease(lease time.Duration) {
 // SetProgressWait sets how long Progress waits for the database.
 func (r *Runner) SetProgressWait(d time.Duration) { r.times.progress = d }
 
+// SetRecordTimeout sets the timeout for one round of writing results.
+func (r *Runner) SetRecordTimeout(d time.Duration) { r.times.record = d }
+
+// SetLateResult sets how long the write of a result may take before Check warns.
+func (r *Runner) SetLateResult(d time.Duration) { r.times.lateResult = d }
+
 // SetHeartbeat sets the time between two heartbeats.
 func (r *Runner) SetHeartbeat(d time.Duration) { r.times.heartbeat = d }
 

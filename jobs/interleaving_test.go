@@ -154,6 +154,7 @@ func TestClaimWithoutLease(t *testing.T) {
 // connection instead of passing on the first response for which swallow returns true.
 type lossyListener struct {
 	net.Listener
+	proxy   *faultnet.Proxy
 	swallow atomic.Pointer[func() bool]
 	cuts    atomic.Int64
 }
@@ -162,7 +163,8 @@ func newLossyProxy(t *testing.T, target string) *lossyListener {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	l := &lossyListener{Listener: ln}
-	t.Cleanup(faultnet.NewProxy(l, target).Close)
+	l.proxy = faultnet.NewProxy(l, target)
+	t.Cleanup(l.proxy.Close)
 	return l
 }
 
@@ -188,6 +190,25 @@ func (c lossyConn) Write(response []byte) (int, error) {
 
 var address = regexp.MustCompile(`host=(\S+) port=(\d+)|tcp\(([^)]+)\)`)
 
+// behindProxy returns a proxy for the server, and the data source that leads through it.
+func (b *testbed) behindProxy() (*lossyListener, string) {
+	t := b.t
+	at := address.FindStringSubmatch(b.dsn)
+	require.NotNil(t, at, b.dsn)
+	target := at[3]
+	if target == "" {
+		target = net.JoinHostPort(at[1], at[2])
+	}
+	p := newLossyProxy(t, target)
+	host, port, err := net.SplitHostPort(p.Addr().String())
+	require.NoError(t, err)
+	through := address.ReplaceAllString(b.dsn, fmt.Sprintf("host=%s port=%s", host, port))
+	if at[3] != "" {
+		through = address.ReplaceAllString(b.dsn, "tcp("+p.Addr().String()+")")
+	}
+	return p, through
+}
+
 // The connection breaks after the database has inserted a job and before its response arrives. The
 // job exists once, and the caller gets ErrUnknownOutcome.
 func TestLostEnqueueResponse(t *testing.T) {
@@ -205,19 +226,7 @@ func testLostEnqueueResponse(t *testing.T, b *testbed) {
 	if b.driver == "sqlite" {
 		t.Skip("SQLite has no connection to lose")
 	}
-	at := address.FindStringSubmatch(b.dsn)
-	require.NotNil(t, at, b.dsn)
-	target := at[3]
-	if target == "" {
-		target = net.JoinHostPort(at[1], at[2])
-	}
-	p := newLossyProxy(t, target)
-	host, port, err := net.SplitHostPort(p.Addr().String())
-	require.NoError(t, err)
-	through := address.ReplaceAllString(b.dsn, fmt.Sprintf("host=%s port=%s", host, port))
-	if at[3] != "" {
-		through = address.ReplaceAllString(b.dsn, "tcp("+p.Addr().String()+")")
-	}
+	p, through := b.behindProxy()
 	b.db()
 	r, err := jobs.New(jobs.Config{DB: open(t, b.driver, through), NoWorkers: true, Logger: logger(t)})
 	require.NoError(t, err)

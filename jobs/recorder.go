@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -21,28 +21,15 @@ var errDeadline = errors.New("not started within its StartDeadline")
 // completeBatch is the maximum number of results that are recorded together.
 const completeBatch = 500
 
-// outLocked replaces the outcome of a result that was not recorded because another transaction has
-// locked its job.
-const outLocked = "locked"
+// maxRejections is how often the database may reject a result, while it accepts another write to
+// the same row, before the result is replaced by its fallback.
+const maxRejections = 3
 
-// result describes how an attempt ended. The outcome store.OutPending means that the attempt was
-// interrupted: the job returns to its queue, and the attempt does not count.
-type result struct {
-	e       *execution
-	outcome string
-	err     error
-	delay   time.Duration // until the next attempt
-	took    time.Duration
-	logAt   time.Time // when to log that the job is still locked; zero once that is done
-	// waitForKey makes the write wait for a lock on the job's unique key instead of skipping the
-	// job.
-	waitForKey bool
-}
+// maxSetAside bounds the results that wait after a failed write while others pass them. Beyond it
+// the node stops, rather than run ever more jobs whose results it cannot record.
+const maxSetAside = 100
 
-// endsJob reports whether the job has no further attempt.
-func (res result) endsJob() bool {
-	return res.outcome != store.OutPending && res.outcome != store.OutRetryable && res.outcome != store.OutSnoozed
-}
+const opRecord = "record results"
 
 // recorder writes the results of attempts to the database, counts and logs them, and wakes the jobs
 // that were waiting for them. It is safe for concurrent use.
@@ -53,74 +40,196 @@ type recorder struct {
 	notifier      *notifier
 	clusterLimits map[string]int
 	counters      counters
+	aside         atomic.Int64 // the number of results that are set aside
 }
 
 // record records a batch of results and removes their attempts from the attemptSet. It returns the
-// results that it had to skip because their jobs are locked. Plain successes, the common case, are
-// written in bulk.
-func (r *recorder) record(runCtx context.Context, batch []result) (locked []result) {
+// results that it has postponed, because their jobs are locked or it has set them aside.
+func (r *recorder) record(runCtx context.Context, batch []result) (postponed []result) {
 	// Sort by ID, because all transactions lock jobs in that order to avoid deadlocks.
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
-	var plain, others []result
-	var attempts []store.Attempt
+
+	plain := make([]result, 0, len(batch))
+	var others []result
 	for _, res := range batch {
-		a := res.e.fence()
-		if res.outcome == store.OutSucceeded && res.e.currentOutput() == "" && res.e.latestProgress() == nil &&
-			!res.waitForKey && a.Server == "" && r.attempts.isCurrent(res.e) { // see Complete
+		if res.isBareSuccess() && !res.waitForKey && res.e.fence().Server == "" && r.attempts.isCurrent(res.e) { // see Complete
 			plain = append(plain, res)
-			attempts = append(attempts, a)
 		} else {
 			others = append(others, res)
 		}
 	}
 
-	unrecorded := attempts
-	var skipped []store.Attempt
-	r.retry(runCtx, "record results", func(ctx context.Context) error {
-		stale, locked, err := r.store.Attempts().Complete(ctx, attempts)
-		if err == nil {
-			unrecorded = stale
-			skipped = locked
-		}
-		return err
-	})
-	outcomes := r.recordOthers(runCtx, others)
+	postponed = r.recordWith(runCtx, r.writePlain, plain)
+	return append(postponed, r.recordWith(runCtx, r.writeOthers, others)...)
+}
 
+// recordWith is record for the results of one writer. It works in rounds, each of which has its
+// own timeout and keeps what it has written. It waits out an outage, and otherwise splits a group
+// that has failed until the result at fault is alone.
+func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch []result) (postponed []result) {
+	if len(batch) == 0 {
+		return nil
+	}
+
+	var stoppedAt time.Time // when the first round after a hard stop began
+	outOfTime := func() bool { return !stoppedAt.IsZero() && time.Since(stoppedAt) >= r.times.lastTry }
+
+	groups := [][]result{batch}
+	for retries := 0; len(groups) > 0 && !outOfTime(); {
+		if runCtx.Err() != nil && stoppedAt.IsZero() {
+			stoppedAt = time.Now()
+		}
+
+		group := groups[0]
+		outcomes, timedOut, err := r.round(runCtx, write, group)
+		if err == nil {
+			locked, left := r.settle(runCtx, group, outcomes)
+			postponed = append(postponed, locked...)
+			if groups[0] = left; len(left) == 0 {
+				groups = groups[1:]
+			}
+			retries = 0
+			continue
+		}
+
+		r.reportError(opRecord, err)
+		outage := outOfTime() || !r.acceptsWrite(runCtx, store.Attempt{})
+		if !outage && len(group) > 1 {
+			groups = append(splitGroup(group, timedOut), groups[1:]...)
+			continue
+		}
+
+		mayWait := group[0].failures > 0 || r.aside.Load() < maxSetAside
+		if !outage && mayWait {
+			postponed = append(postponed, r.setAside(runCtx, group[0], err, timedOut)...)
+			groups = groups[1:]
+			continue
+		}
+
+		if runCtx.Err() != nil || backoff.Sleep(runCtx, retryDelay(retries)) != nil {
+			break
+		}
+		retries++
+	}
+
+	r.abandon(runCtx, slices.Concat(groups...)...) // Only a hard stop leaves any.
+	return postponed
+}
+
+// splitGroup halves a group that has failed. After a timeout it separates all results at once,
+// because each halving could take another.
+func splitGroup(group []result, timedOut bool) [][]result {
+	size := (len(group) + 1) / 2
+	if timedOut {
+		size = 1
+	}
+	return slices.Collect(slices.Chunk(group, size))
+}
+
+func retryDelay(failures int) time.Duration {
+	return backoff.Delay(failures, 20*time.Millisecond, time.Second)
+}
+
+// roundContext outlasts runCtx, but its timeout is short if that has ended already.
+func (r *recorder) roundContext(runCtx context.Context) (context.Context, context.CancelFunc) {
+	ctx := connbudget.WithTask(context.WithoutCancel(runCtx), opRecord)
+	if runCtx.Err() != nil {
+		return context.WithTimeout(ctx, r.times.lastTry)
+	}
+	return cpulag.WithTimeout(ctx, r.times.record)
+}
+
+// round calls write once. A late failure counts as a timeout, which may have been the server's.
+func (r *recorder) round(runCtx context.Context, write resultWriter, group []result) (outcomes []string, timedOut bool, err error) {
+	now := time.Now()
+	for _, res := range group {
+		res.e.firstWrite.CompareAndSwap(nil, &now)
+	}
+
+	ctx, cancel := r.roundContext(runCtx)
+	defer cancel()
+	if group[0].failures > 0 { // Its late statements must not hold back the other results.
+		ctx = connbudget.WithTask(ctx, "retry results")
+	}
+	outcomes, err = write(ctx, group)
+	return outcomes, ctx.Err() != nil || time.Since(now) > r.times.record/2, err
+}
+
+// acceptsWrite reports whether store.Attempts.Touch succeeds.
+func (r *recorder) acceptsWrite(runCtx context.Context, a store.Attempt) bool {
+	ctx, cancel := r.roundContext(runCtx)
+	defer cancel()
+	return r.store.Attempts().Touch(ctx, a) == nil
+}
+
+// setAside handles a result that has failed alone while the table accepts writes. It returns the
+// result to try later, if any. A timeout is no rejection, and a bare success has no simpler form,
+// so those are tried for as long as the Runner runs.
+func (r *recorder) setAside(runCtx context.Context, res result, err error, timedOut bool) []result {
+	if res.failures == 0 {
+		r.aside.Add(1)
+	}
+	res.retryAt = time.Now().Add(retryDelay(res.failures))
+	res.failures++
+	if timedOut || res.isBareSuccess() || !r.acceptsWrite(runCtx, res.e.fence()) {
+		return []result{res}
+	}
+
+	switch res.rejections++; res.rejections {
+	case maxRejections:
+		res = res.fallback(err)
+	case 2 * maxRejections:
+		// The fallback has failed too. The claimer will release the job as a lost claim.
+		r.log.Error("jobs: the database rejects every result of a job", "job", res.e.id, "kind", res.e.kind, "error", err)
+		r.abandon(runCtx, res)
+		return nil
+	}
+	return []result{res}
+}
+
+// abandon treats results as stale.
+func (r *recorder) abandon(runCtx context.Context, results ...result) {
+	r.settle(runCtx, results, make([]string, len(results)))
+}
+
+// forget ends the tracking of a result.
+func (r *recorder) forget(res result) {
+	r.attempts.remove(res.e)
+	if res.failures > 0 {
+		r.aside.Add(-1)
+	}
+}
+
+// settle reports the results of a round and releases the jobs that waited for them. It returns
+// those with outLocked and those with outLeft.
+func (r *recorder) settle(runCtx context.Context, group []result, outcomes []string) (locked, left []result) {
 	promote := false
 	freedClusterSlot := false
 	var changes store.Changes
-	settle := func(res result, outcome string) {
-		if outcome == outLocked {
+	for i, res := range group {
+		e := res.e
+		switch outcomes[i] {
+		case outLocked:
 			locked = append(locked, res)
-			return
+			continue
+		case outLeft:
+			e.firstWrite.Store(nil)
+			left = append(left, res)
+			continue
+		case store.OutPending, store.OutRetryable, store.OutSnoozed:
+			promote = true
+		case store.OutFailed, store.OutDiscarded:
+			r.notifier.wakeFailures.send()
 		}
 
-		e := res.e
-		r.attempts.remove(e)
-		promote = promote || e.schedule != "" || outcome == store.OutPending || outcome == store.OutRetryable || outcome == store.OutSnoozed
+		r.forget(res)
+		promote = promote || e.schedule != ""
 		freedClusterSlot = freedClusterSlot || r.clusterLimits[e.queue] > 0
 		changes.Add(store.LimitKey{Kind: e.kind, Key: e.limitKey}, e.orderKey)
 		if !r.promoter.independent.Load() {
 			changes.Ended = append(changes.Ended, e.id)
 		}
-
-		if outcome == store.OutFailed || outcome == store.OutDiscarded {
-			r.notifier.wakeFailures.send()
-		}
-		r.report(res, outcome)
-	}
-
-	for i, res := range plain {
-		outcome := ""
-		if slices.Contains(skipped, attempts[i]) {
-			outcome = outLocked
-		} else if !slices.Contains(unrecorded, attempts[i]) {
-			outcome = store.OutSucceeded
-		}
-		settle(res, outcome)
-	}
-	for i, res := range others {
-		settle(res, outcomes[i])
+		r.report(res, outcomes[i])
 	}
 
 	if !changes.Empty() {
@@ -137,176 +246,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 	if freedClusterSlot { // another node may be waiting for room under Config.ClusterLimits
 		r.notifier.broadcast(topicWake)
 	}
-	return locked
-}
-
-// retry calls fn with backoff until it succeeds or runCtx ends. If runCtx has ended already, fn
-// gets one short try.
-func (r *recorder) retry(runCtx context.Context, op string, fn func(ctx context.Context) error) {
-	for n := 0; ; n++ {
-		ctx, stop := cpulag.WithTimeout(context.WithoutCancel(runCtx), r.times.record)
-		if runCtx.Err() != nil {
-			ctx, stop = context.WithTimeout(context.WithoutCancel(runCtx), r.times.lastTry)
-		}
-		err := fn(connbudget.WithTask(ctx, op))
-		stop()
-		if err == nil {
-			return
-		}
-		r.reportError(op, err)
-		if runCtx.Err() != nil || backoff.Sleep(runCtx, backoff.Delay(n, 20*time.Millisecond, time.Second)) != nil {
-			return
-		}
-	}
-}
-
-// maxRejections is how often the database may reject a result, while it accepts another write to
-// the same row, before the result is replaced by its fallback.
-const maxRejections = 3
-
-// recordOthers records the results that are not plain successes, and returns the outcome of each as
-// recordOne does. It first tries one transaction for all of them. If that fails, it records each
-// result separately, so that one that the database rejects does not hold up the others.
-func (r *recorder) recordOthers(runCtx context.Context, batch []result) []string {
-	outcomes := make([]string, len(batch))
-	rejections := make([]int, len(batch))
-	var left []int
-	together := true
-
-	r.retry(runCtx, "record results", func(ctx context.Context) error {
-		if together {
-			err := r.recordInTx(ctx, batch, outcomes)
-			if err == nil || ctx.Err() != nil {
-				return err
-			}
-			together = false
-			for i := range batch {
-				left = append(left, i)
-			}
-		}
-
-		var errs []error
-		var again []int
-		for n, i := range left {
-			err := r.recordInTx(ctx, batch[i:i+1], outcomes[i:i+1])
-			if err == nil {
-				continue
-			}
-
-			// the failure is not specific to this result
-			if r.store.Attempts().Touch(ctx, batch[i].e.fence()) != nil {
-				errs = append(errs, err)
-				again = append(again, left[n:]...)
-				break
-			}
-
-			switch rejections[i]++; rejections[i] {
-			case maxRejections:
-				batch[i] = batch[i].fallback(err)
-			case 2 * maxRejections:
-				// the fallback failed too; the claimer will release the job as a lost claim
-				r.log.Error("jobs: the database rejects every result of a job", "job", batch[i].e.id, "kind", batch[i].e.kind, "error", err)
-				continue
-			}
-			errs = append(errs, err)
-			again = append(again, i)
-		}
-		left = again
-		return errors.Join(errs...)
-	})
-	return outcomes
-}
-
-// fallback returns the result to record if the database keeps rejecting res. It has the database's
-// error in ASCII, and neither the error history nor the progress. A success becomes a failure,
-// because its output is lost.
-func (res result) fallback(err error) result {
-	if res.outcome == store.OutSucceeded || res.outcome == store.OutWarning {
-		res.outcome = store.OutFailed
-	}
-	res.err = fmt.Errorf("the database refuses the result of the attempt: %s", strconv.QuoteToASCII(truncateText(err.Error(), 1000)))
-	res.e.errorHistory = ""
-	res.e.mu.Lock()
-	defer res.e.mu.Unlock()
-	res.e.progress.latest = nil
-	return res
-}
-
-// recordInTx records results in one transaction. It sets each element of outcomes as recordOne
-// does, or to outLocked.
-func (r *recorder) recordInTx(ctx context.Context, batch []result, outcomes []string) error {
-	clear(outcomes)
-	var ids, ending []int64
-	for i, res := range batch {
-		// CompleteTx may have committed
-		if e := res.e; e.completing.Load() && e.latestProgress() == nil {
-			if done, err := r.store.Attempts().Completed(ctx, e.fence()); err != nil {
-				return err
-			} else if done {
-				outcomes[i] = store.OutSucceeded
-				continue
-			}
-		}
-		ids = append(ids, res.e.id)
-		if res.endsJob() && !res.waitForKey {
-			ending = append(ending, res.e.id)
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-
-	recorded := slices.Clone(outcomes)
-	locked, err := r.store.WithFree(ctx, slices.Compact(ids), ending, func(tx *store.Store, free []int64) (err error) {
-		for i := 0; i < len(batch) && err == nil; i++ {
-			if outcomes[i] == "" && slices.Contains(free, batch[i].e.id) {
-				recorded[i], err = r.recordOne(ctx, tx, batch[i])
-			}
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	for i, res := range batch {
-		if outcomes[i] == "" && slices.Contains(locked, res.e.id) {
-			recorded[i] = outLocked
-		}
-	}
-	copy(outcomes, recorded)
-	return nil
-}
-
-// recordOne records one result by compare-and-set and returns the outcome that it stored. It
-// returns "" if the attempt is stale, for example because the job was rescued.
-func (r *recorder) recordOne(ctx context.Context, tx *store.Store, res result) (string, error) {
-	e := res.e
-	if p := e.latestProgress(); p != nil {
-		if err := tx.Attempts().KeepProgress(ctx, e.fence(), *p); err != nil {
-			return "", err
-		}
-	}
-
-	if e.completing.Load() {
-		done, err := tx.Attempts().Completed(ctx, e.fence())
-		if err != nil {
-			return "", err
-		}
-		if done {
-			return store.OutSucceeded, nil
-		}
-	}
-
-	text := ""
-	if res.err != nil {
-		text = truncateText(res.err.Error(), maxErrorText)
-	}
-	before, after := e.history(text, r.nodeName())
-	return tx.Attempts().Finish(ctx, e.fence(), store.Result{
-		Outcome: res.outcome, Error: text, Output: e.currentOutput(), Delay: res.delay,
-		HistoryBefore: before, HistoryAfter: after,
-	})
+	return locked, left
 }
 
 // report counts and logs a result. outcome is the one that was stored, or "" if there is none.

@@ -74,6 +74,9 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 		res.Ran = append(res.Ran, e.id)
 		r.executor.run(jobCtx, e)
 		completer.record([]result{<-r.executor.results})
+		if r.recorder.aside.Load() > 0 {
+			completer.wait() // The jobs that wait for this result belong to this Step.
+		}
 	})
 	defer func() {
 		for queue := range c.rotations {

@@ -74,13 +74,38 @@ func (s Attempts) Succeed(ctx context.Context, a Attempt, output string) (bool, 
 	return s.update(ctx, a, succeeded+`, output=?`, output)
 }
 
-// Completed reports whether the attempt has finished its job.
-func (s Attempts) Completed(ctx context.Context, a Attempt) (done bool, err error) {
-	err = s.one(ctx, `SELECT count(*) FROM nines_jobs`+ofClaim+` AND state+0={done}`, a.args(), &done)
-	return done, err
+// A ClaimSet holds attempts without their checkpoints, by the IDs of their jobs.
+type ClaimSet map[int64]Attempt
+
+// Has reports whether the set has an attempt.
+func (set ClaimSet) Has(a Attempt) bool {
+	return set[a.ID] == Attempt{ID: a.ID, Number: a.Number, Owner: a.Owner, StartedUS: a.StartedUS}
 }
 
-// Touch tests whether the database accepts a write to the attempt's row.
+// claimsOf returns the latest attempts at those of the jobs that meet the conditions in and.
+func (s Attempts) claimsOf(ctx context.Context, ids []int64, and string) (ClaimSet, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+
+	where, args := s.hasID(ids)
+	rows, err := collect(ctx, s, func(a *Attempt) []any { return []any{&a.ID, &a.Number, &a.Owner, &a.StartedUS} },
+		`SELECT id, attempt, COALESCE(owner,''), started_us FROM {by_id} WHERE `+where+and, args...)
+
+	set := make(ClaimSet, len(rows))
+	for _, a := range rows {
+		set[a.ID] = a
+	}
+	return set, err
+}
+
+// Completed returns the attempts that have finished the given jobs.
+func (s Attempts) Completed(ctx context.Context, ids ...int64) (ClaimSet, error) {
+	return s.claimsOf(ctx, ids, ` AND state*1={done}`)
+}
+
+// Touch tests whether the database accepts a write to the attempt's row. With the zero Attempt, it
+// tests only the table.
 func (s Attempts) Touch(ctx context.Context, a Attempt) error {
 	_, err := s.updateFree(ctx, []int64{a.ID}, `done_us={now}`, s.isRunning(a.Owner, a.Number))
 	return err

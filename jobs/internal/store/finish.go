@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"database/sql"
-	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -102,9 +101,10 @@ func (s Attempts) Complete(ctx context.Context, batch []Attempt) (stale, locked 
 // attemptStates returns the attempts that are still running, and those that are not and have not
 // ended their jobs.
 func (s Attempts) attemptStates(ctx context.Context, batch []Attempt) (running, stale []Attempt, err error) {
+	where, args := s.hasID(jobsOf(batch))
 	states := map[Attempt]State{}
 	err = s.each(ctx, `SELECT id, attempt, COALESCE(owner,''), started_us, state FROM {by_id}
-		WHERE id IN (`+numbers(jobsOf(batch))+`)`, nil, func(rows *sql.Rows) error {
+		WHERE `+where, args, func(rows *sql.Rows) error {
 		var a Attempt
 		var state State
 		err := rows.Scan(&a.ID, &a.Number, &a.Owner, &a.StartedUS, &state)
@@ -135,80 +135,6 @@ func jobsOf(attempts []Attempt) []int64 {
 		ids[i] = a.ID
 	}
 	return ids
-}
-
-// Result is the end of an attempt.
-type Result struct {
-	Outcome       string // OutPending returns the job to its queue without counting the attempt
-	Error, Output string
-	Delay         time.Duration // until the next attempt
-
-	// The column errors becomes HistoryBefore, the current time and HistoryAfter.
-	HistoryBefore, HistoryAfter string
-}
-
-// Finish records a result and returns the outcome, or "" if the attempt was no longer running.
-// Call it within a transaction.
-func (s Attempts) Finish(ctx context.Context, a Attempt, res Result) (string, error) {
-	const (
-		uncounted = `outcome=` + outcomeBefore + `, owner=NULL, uncounted=uncounted+1, deadline_us=0`
-		later     = `state={scheduled}, held=` + timeHold + `, crashes=0, run_us={now}+?, `
-		ended     = `state={done}, done_us={now}, order_turn=NULL, outcome=?, error=?`
-	)
-	history := `, errors=` + s.concat(s.asText(`?`), s.asText(`{now}`), s.asText(`?`))
-
-	set := ended
-	args := []any{res.Outcome, res.Error}
-	again := false
-	switch res.Outcome {
-	case OutRetryable:
-		set = later + `outcome='retryable', owner=NULL, error=?` + history
-		again = true
-		args = []any{res.Delay.Microseconds(), res.Error, res.HistoryBefore, res.HistoryAfter}
-	case OutPending:
-		set = `state=` + stateBefore + `, held=` + holdBefore + `, ` + uncounted
-		args = nil
-		again = true
-	case OutSnoozed:
-		set = later + uncounted
-		args = []any{res.Delay.Microseconds()}
-		again = true
-	case OutSucceeded:
-		set = succeeded + `, output=?`
-		args = []any{res.Output}
-	case OutWarning:
-		set += `, output=?`
-		args = append(args, res.Output)
-	case OutFailed, OutDiscarded:
-		set += history
-		args = append(args, res.HistoryBefore, res.HistoryAfter)
-	}
-
-	where := isAttempt
-	fence := a.args()
-	completes := res.Outcome == OutSucceeded || res.Outcome == OutWarning
-	if again {
-		where += ` AND NOT ` + cancelRequested + ` AND NOT ` + s.isSuperseded()
-	} else if completes {
-		where, fence = s.isIntact(a)
-	}
-
-	failed := res.Outcome == OutFailed || res.Outcome == OutDiscarded
-	switch n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append(args, fence...)...); {
-	case n > 0 && failed:
-		return res.Outcome, s.Events().reportFailures(ctx, []int64{a.ID}, ``)
-	case n > 0 || err != nil:
-		return res.Outcome, err
-	case completes && a.Server != "": // it resumes at the checkpoint that has survived
-		return s.Finish(ctx, a, Result{Outcome: OutPending})
-	case again: // the job was superseded, or a request to cancel it came before the result
-		reason, err := s.cancelReason(ctx, a.ID, res.Error)
-		if err != nil {
-			return "", err
-		}
-		return s.Finish(ctx, a, Result{Outcome: OutCancelled, Error: reason})
-	}
-	return "", nil
 }
 
 // Release returns running jobs of an owner to their queues without counting the attempts. It skips

@@ -144,7 +144,12 @@ func (s *Store) hasID(ids []int64) (string, []any) {
 		return `id IN (` + numbers(ids) + `)`, nil
 	}
 	array, args := s.variable(`{`+numbers(ids)+`}`, nil)
-	return `id=ANY(CAST((SELECT CAST(` + array + ` AS bigint[])) AS bigint[]))`, args
+	return idInArray(array), args
+}
+
+// idInArray is hasID for a PostgreSQL expression.
+func idInArray(array string) string {
+	return `id=ANY(CAST((SELECT CAST(` + array + ` AS bigint[])) AS bigint[]))`
 }
 
 func distinct[T cmp.Ordered](values []T) []T {

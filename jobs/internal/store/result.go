@@ -1,0 +1,217 @@
+package store
+
+import (
+	"context"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// Result is the end of an attempt.
+type Result struct {
+	Attempt
+	Outcome       string // OutPending returns the job to its queue without counting the attempt
+	Error, Output string
+	Delay         time.Duration // until the next attempt
+
+	// The column errors becomes HistoryBefore, the current time and HistoryAfter.
+	HistoryBefore, HistoryAfter string
+}
+
+func (r *Result) requeues() bool {
+	return r.Outcome == OutRetryable || r.Outcome == OutPending || r.Outcome == OutSnoozed
+}
+
+func (r *Result) completes() bool { return r.Outcome == OutSucceeded || r.Outcome == OutWarning }
+
+func (r *Result) fails() bool { return r.Outcome == OutFailed || r.Outcome == OutDiscarded }
+
+func (r *Result) size() int {
+	return len(r.Error) + len(r.Output) + len(r.HistoryBefore) + len(r.HistoryAfter)
+}
+
+// mayRequeue is the condition for a job to return to its queue.
+func (s Attempts) mayRequeue() string {
+	return ` AND NOT ` + cancelRequested + ` AND NOT ` + s.isSuperseded()
+}
+
+// Finish records a result and returns the outcome, or "" if the attempt was no longer running.
+// Call it within a transaction.
+func (s Attempts) Finish(ctx context.Context, res Result) (string, error) {
+	where := isAttempt
+	fence := res.args()
+	if res.requeues() {
+		where += s.mayRequeue()
+	} else if res.completes() {
+		where, fence = s.isIntact(res.Attempt)
+	}
+
+	set, args := s.assignments([]Result{res})
+	switch n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append(args, fence...)...); {
+	case n > 0 && res.fails():
+		return res.Outcome, s.Events().reportFailures(ctx, []int64{res.ID}, ``)
+	case n > 0 || err != nil:
+		return res.Outcome, err
+	case res.completes() && res.Server != "": // it resumes at the checkpoint that has survived
+		return s.Finish(ctx, Result{Attempt: res.Attempt, Outcome: OutPending})
+	case res.requeues(): // the job was superseded, or a request to cancel it came before the result
+		reason, err := s.cancelReason(ctx, res.ID, res.Error)
+		if err != nil {
+			return "", err
+		}
+		return s.Finish(ctx, Result{Attempt: res.Attempt, Outcome: OutCancelled, Error: reason})
+	}
+	return "", nil
+}
+
+// BoundStatements gives each further statement of a PostgreSQL transaction a timeout, unless the
+// session has a shorter one. A statement that the client has given up would keep the jobs locked.
+// On MySQL, WithFree bounds the waits.
+func (s Attempts) BoundStatements(ctx context.Context, timeout time.Duration) error {
+	if s.d != dialect.Postgres {
+		return nil
+	}
+
+	ms, args := s.variable(number(min(max(timeout.Milliseconds(), 1), math.MaxInt32)), nil)
+	const current = `CAST(extract(epoch from CAST(current_setting('statement_timeout') AS interval))*1000 AS int)`
+	return s.run(ctx, `SELECT set_config('statement_timeout',
+		CAST(LEAST(CAST(CAST(`+ms+` AS text) AS int), NULLIF(`+current+`,0)) AS text), true)`, args...)
+}
+
+// FinishMany records results with a few statements for each outcome, until the given time. It
+// returns the attempts that it has recorded, and leaves all special cases to Finish. The
+// transaction must have locked the jobs.
+func (s Attempts) FinishMany(ctx context.Context, results []Result, until time.Time) (map[Attempt]bool, error) {
+	if s.d == dialect.SQLite { // It has no round trips to save.
+		return nil, nil
+	}
+
+	byOutcome := map[string][]Result{}
+	for _, res := range results {
+		if res.Server == "" || !res.completes() { // See isIntact.
+			byOutcome[res.Outcome] = append(byOutcome[res.Outcome], res)
+		}
+	}
+
+	recorded := map[Attempt]bool{}
+	for _, alike := range byOutcome {
+		for chunk := range chunkBySize(alike, batchSize, (*Result).size) {
+			if len(chunk) == 1 || time.Now().After(until) {
+				continue
+			}
+
+			written, err := s.finishAlike(ctx, chunk)
+			if err != nil {
+				return nil, err
+			}
+			for _, res := range written {
+				recorded[res.Attempt] = true
+			}
+		}
+	}
+	return recorded, nil
+}
+
+// finishAlike is FinishMany for results that have one outcome and fit into one statement.
+func (s Attempts) finishAlike(ctx context.Context, results []Result) (written []Result, err error) {
+	and := ` AND state*1={running}`
+	if results[0].requeues() {
+		and += s.mayRequeue()
+	}
+	running, err := s.claimsOf(ctx, jobsOfResults(results), and)
+	results = slices.DeleteFunc(results, func(res Result) bool { return !running.Has(res.Attempt) })
+	if len(results) == 0 {
+		return nil, err
+	}
+
+	ids := jobsOfResults(results)
+	set, args := s.assignments(results)
+	where := `id IN (` + numbers(ids) + `)`
+	if s.d == dialect.Postgres {
+		where = idInArray(`?`)
+		args = append(args, `{`+numbers(ids)+`}`)
+	}
+
+	err = s.run(ctx, `UPDATE {by_id} SET `+set+` WHERE `+where, args...)
+	if err == nil && results[0].fails() {
+		err = s.Events().reportFailures(ctx, ids, ``)
+	}
+	return results, err
+}
+
+func jobsOfResults(results []Result) []int64 {
+	ids := make([]int64, len(results))
+	for i, res := range results {
+		ids[i] = res.ID
+	}
+	return ids
+}
+
+// assignments returns the SET clause for results that have one outcome, and its arguments.
+func (s Attempts) assignments(results []Result) (set string, args []any) {
+	const uncounted = `outcome=` + outcomeBefore + `, owner=NULL, uncounted=uncounted+1, deadline_us=0`
+
+	// These functions append to args, so they must be called in the order of the text.
+	value := func(sqlType string, of func(Result) any) string {
+		expr, more := s.perResult(results, sqlType, of)
+		args = append(args, more...)
+		return expr
+	}
+	errorText := func() string { return `, error=` + value(`text`, func(r Result) any { return r.Error }) }
+	output := func() string { return `, output=` + value(`text`, func(r Result) any { return r.Output }) }
+	later := func() string {
+		delay := value(`bigint`, func(r Result) any { return r.Delay.Microseconds() })
+		return `state={scheduled}, held=` + timeHold + `, crashes=0, run_us={now}+` + delay + `, `
+	}
+	history := func() string {
+		before := value(`text`, func(r Result) any { return r.HistoryBefore })
+		after := value(`text`, func(r Result) any { return r.HistoryAfter })
+		return `, errors=` + s.concat(s.asText(before), s.asText(`{now}`), s.asText(after))
+	}
+
+	outcome := results[0].Outcome
+	ended := `state={done}, done_us={now}, order_turn=NULL, outcome=` + s.quote(outcome)
+	switch outcome {
+	case OutRetryable:
+		set = later() + `outcome='retryable', owner=NULL` + errorText() + history()
+	case OutPending:
+		set = `state=` + stateBefore + `, held=` + holdBefore + `, ` + uncounted
+	case OutSnoozed:
+		set = later() + uncounted
+	case OutSucceeded:
+		set = succeeded + output()
+	case OutWarning:
+		set = ended + errorText() + output()
+	case OutFailed, OutDiscarded:
+		set = ended + errorText() + history()
+	default:
+		set = ended + errorText()
+	}
+	return set, args
+}
+
+// perResult returns an expression that gives each job the value of its own result, and the
+// arguments. On PostgreSQL the text does not depend on the number of results; see unnest.
+func (s Attempts) perResult(results []Result, sqlType string, of func(Result) any) (string, []any) {
+	values := make([]any, len(results))
+	for i, res := range results {
+		values[i] = of(res)
+	}
+	if len(results) == 1 {
+		return `?`, values
+	}
+
+	if s.d == dialect.Postgres {
+		args := append(columnArrays(values, 1), `{`+numbers(jobsOfResults(results))+`}`)
+		return `(CAST(? AS ` + sqlType + `[]))[array_position(CAST(? AS bigint[]), id)]`, args
+	}
+
+	var cases strings.Builder
+	for _, res := range results {
+		cases.WriteString(` WHEN ` + number(res.ID) + ` THEN ?`)
+	}
+	return `CASE id` + cases.String() + ` END`, values
+}

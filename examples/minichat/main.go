@@ -23,8 +23,10 @@ import (
 	"io"
 	"io/fs"
 	"log"
+	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"regexp"
 	"strings"
 	"time"
@@ -35,6 +37,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	_ "modernc.org/sqlite"
 
+	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/filestore"
@@ -81,7 +84,8 @@ func main() {
 	c := &chat{db: must(dbrouter.Open(ctx, cfg))}
 	defer c.db.Close()
 
-	opts := &ha.Options{}
+	name := nodeName(*addr)
+	opts := &ha.Options{Cluster: func(node *cluster.Config) { node.NodeName = name }}
 	if cfg.DriverName != "sqlite" {
 		// Heartbeats and polls get a pool of their own, which the handlers cannot fill.
 		cfg.MaxOpenConns = 8
@@ -92,10 +96,16 @@ func main() {
 	app := must(ha.Open(ctx, c.db, "minichat", opts))
 
 	token := hex.EncodeToString(must(app.Values().Secret(ctx, "console", 16)))
-	mux := c.setUp(ctx, app, *addr)
+	mux := c.setUp(ctx, app, name)
 	mux.Handle("/ha/", app.Console(console.Config{Authorize: console.RequireToken(token), AllowActions: true}))
 	fmt.Printf("Chat:    http://%s\nConsole: %s\n", *addr, console.SignInURL("http://"+*addr+"/ha/", token))
 	check(app.Serve(ctx, &http.Server{Addr: *addr, Handler: mux, ReadHeaderTimeout: 5 * time.Second}))
+}
+
+// nodeName returns what the page and the console call this node: its machine and its port.
+func nodeName(addr string) string {
+	_, port, _ := net.SplitHostPort(addr) // Serve reports an invalid address.
+	return must(os.Hostname()) + ":" + port
 }
 
 // setUp asks for the parts and returns the routes. The tests call it too.

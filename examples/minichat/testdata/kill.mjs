@@ -3,6 +3,7 @@
 // asks the test for a step, and a line on standard input says that it is done.
 import { strict as assert } from "node:assert";
 import { createRequire } from "node:module";
+import { hostname } from "node:os";
 import { createInterface } from "node:readline";
 
 const { CHROMIUM, PLAYWRIGHT, NINES_SHOTS } = process.env;
@@ -66,7 +67,8 @@ try {
   await messages(bob, 3);
   await say(ann, "sent while down");
   await ask("switch");
-  await ann.getByText(`Connected to ${second}`).waitFor();
+  const secondName = `${hostname()}:${second.split(":")[1]}`;
+  await ann.getByText(`Connected to ${secondName}`).waitFor();
   const all = ["ann <b>hello</b>", "ann see plan ü.txt", "bob missed", "ann sent while down"];
   for (const tab of [ann, bob]) assert.deepEqual(await messages(tab, 4), all);
   assert.equal(await bob.getByRole("link").evaluate(async (a) => (await fetch(a.href)).text()), "the plan");
@@ -81,6 +83,8 @@ try {
   assert.deepEqual(await messages(bob, 4), all);
 
   const page = await open(consoleLink);
+  await page.getByRole("heading", { name: secondName }).first().waitFor();
+  await shot(page, "minichat-nodes");
   await page.getByRole("navigation").getByRole("link", { name: "jobs" }).click();
   await page.getByText("Schedules", { exact: true }).first().click();
   await page.getByText("cleanup").filter({ visible: true }).first().waitFor();

@@ -28,6 +28,7 @@ import (
 
 var programs = map[string]func(*ha.App, *http.ServeMux) error{
 	"sessions": mountMCP, "agents": mountAgents, "owners": mountCounters, "loops": mountLoops,
+	"cookies": mountSite,
 }
 
 type nodeConfig struct{ Program, DSN, Addr string }
@@ -59,8 +60,11 @@ func runNode(cfg nodeConfig) error {
 	}
 
 	server := &http.Server{Addr: cfg.Addr, Handler: mux}
-	if cfg.Program == "sessions" {
+	switch cfg.Program {
+	case "sessions":
 		server.Handler = must(app.Forwarder("sessions", mux)).Route(sessionNode)
+	case "cookies":
+		server.Handler = routeByCookie(must(app.Forwarder("site", mux)))
 	}
 	return app.Run(ctx, nines.Config{Server: server, DrainDelay: time.Second})
 }

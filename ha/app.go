@@ -59,8 +59,9 @@ type Options struct {
 	// Hubs with a broker exchange no messages with those that have none.
 	Broker wsfanout.Broker
 	// NoLinks runs the nodes without links, so that a node's cost does not grow with their number.
-	// The hub then needs a Broker, and other nodes find jobs by polling. The elector, caches and
-	// configuration stores return an error. [App.Node] and the console see only this process.
+	// The hub then needs a Broker, and other nodes find jobs by polling. The elector, caches,
+	// forwarders and configuration stores return an error. [App.Node] and the console see only this
+	// process.
 	NoLinks bool
 	// Logger is the default logger of all parts. The default is slog.Default().
 	Logger *slog.Logger

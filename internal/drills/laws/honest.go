@@ -64,9 +64,26 @@ func (h *History) concealed(t track, s span) (passed bool) {
 		if failed(r) {
 			return false
 		}
-		passed = passed || r.Start >= s.from+Bound
+		if r.Start >= s.from+Bound && !h.seesRecovery(t, s, r) {
+			passed = true
+		}
 	}
 	return passed
+}
+
+// nextCallTime is how long the program may need to see a recovery: its interval, and then a call.
+const nextCallTime = 4 * time.Second
+
+// seesRecovery reports whether a check that has reported a stall passes because that is over: no
+// call fails after it, and the next one succeeds.
+func (h *History) seesRecovery(t track, s span, pass Record) bool {
+	reported := slices.ContainsFunc(h.Select("check", t.node), func(r Record) bool {
+		return slices.Contains(t.checks, r.Name) && failed(r) && s.from <= r.End && r.End <= pass.End
+	})
+	stillFails := slices.ContainsFunc(h.Select(t.op, t.node), func(r Record) bool {
+		return failed(r) && pass.End <= r.End && r.End <= s.to
+	})
+	return reported && !stillFails && s.to-pass.End <= nextCallTime
 }
 
 // FailingChecks returns the latest result of each check, if that is a failure.

@@ -3,7 +3,10 @@ package lease
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
@@ -18,7 +21,6 @@ const (
 	// sweepInterval is also how long a mutex keeps its rows after it was last acquired.
 	sweepInterval = 10 * time.Second
 	sweepBatch    = 500
-	sweepTime     = 200 * time.Millisecond
 )
 
 // sweep deletes the rows of unused mutexes if that is due. The caller must be entitled to acquire a
@@ -88,33 +90,73 @@ func (s *Store) unused(ctx context.Context, c *connbudget.Conn, floor int64) (ma
 	return unused, err
 }
 
-// deleteUnused skips the rows that have changed or that a fenced transaction still locks. It
-// addresses one row at a time, because MySQL would lock every row that a scan passes.
+// deleteUnused skips the rows that have changed or that a fenced transaction still locks.
 func (s *Store) deleteUnused(ctx context.Context, c *connbudget.Conn, unused map[string]observation) error {
-	lock := `SELECT 1 FROM nines_lease_beats b JOIN nines_lease_terms t ON t.name=b.name
-		WHERE b.name=? AND b.term=? AND b.beat=?`
-	if s.Dialect != dialect.SQLite {
-		lock += ` FOR UPDATE SKIP LOCKED`
+	names, err := s.lockUnused(ctx, c, unused)
+	if err != nil {
+		return err
 	}
-	began, more := time.Now(), len(unused) == sweepBatch
-	for name, o := range unused {
-		if time.Since(began) > sweepTime {
-			more = true
-			break
-		}
-		ok, err := found(c.QueryRowContext(ctx, s.bind(lock), name, o.Term, o.Beat))
-		for _, table := range []string{"nines_lease_beats", "nines_lease_terms"} {
-			if ok && err == nil {
-				_, err = c.ExecContext(ctx, s.bind(`DELETE FROM `+table+` WHERE name=?`), name)
-			}
-		}
-		if err != nil {
+
+	for _, table := range []string{"nines_lease_terms", "nines_lease_beats"} {
+		if err := s.deleteNames(ctx, c, table, names); err != nil {
 			return err
 		}
 	}
-	if !more {
+
+	if len(unused) == sweepBatch {
+		_, err = c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET expires_us=0 WHERE name=?`), sweptRow)
+	}
+	return err
+}
+
+// lockUnused locks both rows of the mutexes, and returns the names of those that are unchanged.
+func (s *Store) lockUnused(ctx context.Context, c *connbudget.Conn, unused map[string]observation) (names []string, err error) {
+	query := `SELECT b.name, b.term, b.beat FROM ` + s.batchJoin(`b.name=h.n`)
+	switch s.Dialect {
+	case dialect.Postgres:
+		query += ` JOIN nines_lease_terms t ON t.name=b.name FOR UPDATE OF b, t SKIP LOCKED`
+	case dialect.MySQL: // See batchUpdate.
+		query += ` STRAIGHT_JOIN nines_lease_terms t FORCE INDEX (PRIMARY) ON t.name=b.name
+			FOR UPDATE /*!80000 OF b, t */ SKIP LOCKED`
+	}
+
+	batch := encodeNames(slices.Sorted(maps.Keys(unused)))
+	err = connbudget.Query(ctx, c, query, []any{batch}, func(rows *sql.Rows) error {
+		var name string
+		var o observation
+		if err := rows.Scan(&name, &o.Term, &o.Beat); err != nil {
+			return err
+		}
+		if before := unused[name]; o.Term == before.Term && o.Beat == before.Beat {
+			names = append(names, name)
+		}
+		return nil
+	})
+	return names, err
+}
+
+// deleteNames deletes from a table those of the names that nines_lease_beats has.
+func (s *Store) deleteNames(ctx context.Context, c *connbudget.Conn, table string, names []string) error {
+	if len(names) == 0 {
 		return nil
 	}
-	_, err := c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET expires_us=0 WHERE name=?`), sweptRow)
+
+	listed := `SELECT h.n FROM ` + s.batchJoin(`b.name=h.n`)
+	query := `DELETE FROM ` + table + ` WHERE name IN (` + listed + `)`
+	if s.Dialect == dialect.MySQL { // See batchUpdate. Even with a hint, IN can scan the table.
+		query = `DELETE t FROM (` + listed + ` LIMIT 1000000) h
+			STRAIGHT_JOIN ` + table + ` t FORCE INDEX (PRIMARY) ON t.name=h.n`
+	}
+	_, err := c.ExecContext(ctx, query, encodeNames(names))
 	return err
+}
+
+// encodeNames returns the parameter of batchJoin for rows that have only names.
+func encodeNames(names []string) string {
+	batch := make([]batchRow, len(names))
+	for i, name := range names {
+		batch[i].Name = name
+	}
+	encoded, _ := json.Marshal(batch) // Strings and numbers always encode.
+	return string(encoded)
 }

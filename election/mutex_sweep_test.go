@@ -1,0 +1,59 @@
+package election_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+func TestUnusedMutexesAreDeletedTogether(t *testing.T) {
+	t.Parallel()
+	for name, create := range lab.Databases() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const unused = 200
+			driver, dsn := create(t)
+			db := sqlx.MustOpen(driver, dsn)
+			t.Cleanup(func() { db.Close() })
+			db.SetMaxOpenConns(1)
+			require.NoError(t, hold(t, db, "m").Unlock(timing.Context(t)))
+
+			var rows []string
+			for i := range unused {
+				rows = append(rows, fmt.Sprintf(`('mutex:old%d',1,'')`, i))
+			}
+			db.MustExec(`INSERT INTO nines_lease_terms VALUES ` + strings.Join(rows, ","))
+			db.MustExec(`INSERT INTO nines_lease_beats SELECT name, 1, '', 2, '', '', 0
+				FROM nines_lease_terms WHERE name LIKE 'mutex:old%'`)
+			db.MustExec(`UPDATE nines_lease_beats SET expires_us=0 WHERE name='swept mutexes'`)
+
+			var locked []string
+			if driver != "sqlite" {
+				other := sqlx.MustOpen(driver, dsn)
+				defer other.Close()
+				tx := other.MustBegin()
+				defer tx.Rollback()
+				require.NoError(t, tx.Select(&locked, `SELECT name FROM nines_lease_terms WHERE name='mutex:old7' FOR UPDATE`))
+			}
+
+			require.NoError(t, hold(t, db, "m").Unlock(timing.Context(t)))
+			for _, table := range []string{"nines_lease_beats", "nines_lease_terms"} {
+				var left []string
+				require.NoError(t, db.Select(&left, `SELECT name FROM `+table+` WHERE name LIKE 'mutex:old%'`))
+				require.Equal(t, locked, left)
+			}
+
+			if driver == "mysql" {
+				var deletions int
+				require.NoError(t, db.QueryRow(`SHOW SESSION STATUS LIKE 'Com_delete_multi'`).Scan(new(string), &deletions))
+				require.Equal(t, 2, deletions)
+			}
+		})
+	}
+}

@@ -47,6 +47,7 @@ type receiptPool struct {
 
 const (
 	sweepInterval     = time.Hour
+	sweepTimeout      = time.Minute
 	minConfirmTimeout = time.Second // the least time for confirm, whatever MasterWait is
 )
 
@@ -141,14 +142,18 @@ func (r *Router) confirm(ctx context.Context, t *topology, rc *receipt) (committ
 }
 
 // sweepReceipts deletes the rows that have been unused for a week. It deletes them one by one,
-// because MariaDB would lock every row that a single DELETE scans.
+// because MariaDB would lock every row that a single DELETE scans. Each statement has its own timeout.
 func (r *Router) sweepReceipts(t *topology) {
-	ctx, cancel := context.WithTimeout(connbudget.Housekeeping(r.ctx), time.Minute)
-	defer cancel()
+	housekeeping := connbudget.Housekeeping(r.ctx)
 	var ids []string
+	ctx, cancel := context.WithTimeout(housekeeping, sweepTimeout)
 	err := t.master.db.SelectContext(ctx, &ids, t.receipts.Old())
+	cancel()
+
 	for i := 0; i < len(ids) && err == nil; i++ {
+		ctx, cancel := context.WithTimeout(housekeeping, sweepTimeout)
 		_, err = t.master.db.ExecContext(ctx, t.dialect.Rebind(t.receipts.Delete()), ids[i])
+		cancel()
 	}
 	if err != nil && r.ctx.Err() == nil && !t.master.retired.Load() {
 		r.log(t).Warn("cannot delete old commit markers", "error", redactIn(err.Error(), t.master.dsn))

@@ -113,7 +113,7 @@ func TestMySQLDuplicateDelaysOnlyTheEndOfItsJob(t *testing.T) {
 		b.exec(`UPDATE nines_jobs SET state=2, attempt=1, owner='gone' WHERE id=?`, orphan)
 		b.duplicate(r, "snoozed", "dependent", "orphan")
 
-		n, err := r.Store().Nodes().Rescue(t.Context(), "gone", 1, []int64{orphan}, store.Verdict{})
+		n, err := r.Store().Nodes().Rescue(t.Context(), []store.Attempt{{ID: orphan, Number: 1, Owner: "gone"}}, store.Verdict{})
 		require.NoError(t, err)
 		require.Equal(t, 1, n, "rescued")
 		b.run(r)

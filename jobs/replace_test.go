@@ -20,7 +20,7 @@ func TestSupersededJobDoesNotRunAgain(t *testing.T) {
 		var stop context.CancelFunc
 		rescue := func(v store.Verdict) func(context.Context, int64) error {
 			return func(_ context.Context, id int64) error {
-				_, err := r.Store().Nodes().Rescue(ctx, r.ID(), 1, []int64{id}, v)
+				_, err := r.Store().Nodes().Rescue(ctx, []store.Attempt{{ID: id, Number: 1, Owner: r.ID()}}, v)
 				return err
 			}
 		}

@@ -131,9 +131,14 @@ func (r *rescuer) otherNodes(ctx context.Context) ([]store.Node, error) {
 }
 
 // evict deletes the rows of the nodes, except those that have sent a heartbeat since they were
-// read.
+// read. If there are too many for ctx's deadline, it leaves the rest to the next call.
 func (r *rescuer) evict(ctx context.Context, nodes []store.Node) error {
+	slice := store.NewTimeSlice(ctx)
 	for _, n := range nodes {
+		if !slice.Next() {
+			break
+		}
+
 		evicted, err := r.store.Nodes().Evict(ctx, n.ID, n.Beat)
 		if err != nil {
 			return err
@@ -192,29 +197,27 @@ func (r *rescuer) rescue(ctx context.Context) error {
 		byOwner[o.Owner] = append(byOwner[o.Owner], o)
 	}
 	type group struct {
-		owner   string
-		attempt int64
-		keep    bool // a later call would not reach the same verdict
+		keep bool // a later call would not reach the same verdict
 		store.Verdict
 	}
-	groups := map[group][]int64{}
-	for owner, jobs := range byOwner {
+	groups := map[group][]store.Attempt{}
+	for _, jobs := range byOwner {
 		for i, v := range judgeCrash(jobs) {
-			g := group{owner, jobs[i].Number, len(jobs) > 1, v}
+			g := group{len(jobs) > 1, v}
 			if kept, ok := jobs[i].KeptVerdict(); ok {
 				g.keep, g.Verdict = false, kept
 			}
-			groups[g] = append(groups[g], jobs[i].ID)
+			groups[g] = append(groups[g], jobs[i].Attempt)
 		}
 	}
 	// All verdicts commit together. Otherwise another rescuer could see only some of a dead node's
 	// jobs, and blame those for the crash. For the same reason a locked job keeps its verdict.
 	rescued := map[group]int{}
 	err = r.store.InTx(ctx, func(tx *store.Store) (err error) {
-		for g, ids := range groups {
-			rescued[g], err = tx.Nodes().Rescue(ctx, g.owner, g.attempt, ids, g.Verdict)
-			if err == nil && g.keep && rescued[g] < len(ids) {
-				err = tx.Nodes().KeepVerdict(ctx, g.owner, g.attempt, ids, g.Verdict)
+		for g, attempts := range groups {
+			rescued[g], err = tx.Nodes().Rescue(ctx, attempts, g.Verdict)
+			if err == nil && g.keep && rescued[g] < len(attempts) {
+				err = tx.Nodes().KeepVerdict(ctx, attempts, g.Verdict)
 			}
 			if err != nil {
 				return err
@@ -226,16 +229,16 @@ func (r *rescuer) rescue(ctx context.Context) error {
 		return err
 	}
 	for g, n := range rescued {
-		if ids := groups[g]; n == 0 {
-			err = errors.Join(err, r.keys.Each(r.store, len(ids), func(i int) error {
-				one, err := r.store.Nodes().RescueWaiting(ctx, store.Attempt{ID: ids[i], Number: g.attempt, Owner: g.owner}, g.Verdict)
+		if attempts := groups[g]; n == 0 {
+			err = errors.Join(err, r.keys.Each(r.store, len(attempts), func(i int) error {
+				one, err := r.store.Nodes().RescueWaiting(ctx, attempts[i], g.Verdict)
 				n += one
 				return err
 			}))
 		}
 		if n > 0 {
 			r.rescued.Add(int64(n))
-			r.log.Warn("jobs: rescued jobs of a dead node", "count", n, "first", groups[g][0],
+			r.log.Warn("jobs: rescued jobs of a dead node", "count", n, "first", groups[g][0].ID,
 				"failed", g.Failed, "crashes", g.Crashes, "delay", g.Delay)
 			r.notifier.wake(topicDue)
 		}

@@ -14,12 +14,13 @@ import (
 const (
 	tickBatch = 500 // schedules in one transaction
 	tickRows  = 500 // a transaction takes no further schedule after this many slots
+	maxGroup  = 32  // schedules in one transaction after a failure
 )
 
 var errTaken = errors.New("another scheduler was here first")
 
 // Tick inserts the due slots and returns how long to wait until the next call. After a failure,
-// timeout bounds the work for each schedule.
+// timeout bounds each transaction.
 func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	due, now, err := s.store.Schedules().NextSlot(ctx)
 	if err != nil {
@@ -41,7 +42,7 @@ func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Durat
 	}
 
 	unparsed := s.unparsed.met.Load()
-	moved, err := s.advanceDue(ctx, "", tickBatch)
+	moved, err := s.advanceDue(ctx, nil, tickBatch)
 	if err != nil {
 		s.lastTickFailed.Store(true)
 		return 0, err
@@ -78,7 +79,7 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 	}
 
 	unparsed := s.unparsed.met.Load()
-	if moved, err := s.advanceDue(ctx, name, 1); err != nil || moved {
+	if moved, err := s.advanceDue(ctx, []string{name}, 1); err != nil || moved {
 		return 0, err
 	}
 	if s.unparsed.met.Load() > unparsed {
@@ -87,21 +88,43 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 	return 20 * time.Millisecond, nil // the leader has locked the row
 }
 
-// tickSeparately uses one transaction per due schedule, so that a failing or slow schedule does not
-// block the others.
+// tickSeparately keeps a failing or slow schedule from blocking the others. Such a schedule soon is
+// the most overdue, so the first transaction has only one, and each success doubles the number. The
+// schedules of a group that fails get a transaction each.
 func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	names, err := s.store.Schedules().DueSchedules(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	var faults []error
-	for _, name := range names {
-		one, stop := context.WithTimeout(ctx, timeout)
-		if _, err := s.advanceDue(one, name, 1); err != nil {
-			faults = append(faults, fmt.Errorf("schedule %q: %w", name, err))
+	size := 1
+	singlyUntil := 0
+	for i := 0; i < len(names); {
+		if ctx.Err() != nil {
+			return 0, errors.Join(append(faults, ctx.Err())...)
 		}
+		if i < singlyUntil {
+			size = 1
+		}
+
+		group := names[i:min(i+size, len(names))]
+		limited, stop := context.WithTimeout(ctx, timeout)
+		_, err := s.advanceDue(limited, group, len(group))
 		stop()
+
+		switch {
+		case err == nil:
+			i += len(group)
+			size = min(2*size, maxGroup)
+		case len(group) > 1:
+			singlyUntil = i + len(group)
+		default:
+			faults = append(faults, fmt.Errorf("schedule %q: %w", names[i], err))
+			i++
+		}
 	}
+
 	if len(faults) == 0 {
 		s.lastTickFailed.Store(false)
 	}
@@ -109,13 +132,13 @@ func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (
 }
 
 // advanceDue advances up to limit due schedules in one transaction and reports whether there were
-// any.
-func (s *Scheduler) advanceDue(ctx context.Context, name string, limit int) (moved bool, err error) {
+// any. If there are names, it takes only those.
+func (s *Scheduler) advanceDue(ctx context.Context, names []string, limit int) (moved bool, err error) {
 	var inserted int
 	var replaced []int64
 	err = s.store.InTx(connbudget.MixedWork(ctx), func(tx *store.Store) error {
 		inserted, replaced, moved = 0, nil, false
-		rows, err := s.lockDue(ctx, tx, name, limit)
+		rows, err := s.lockDue(ctx, tx, names, limit)
 		if err != nil || len(rows) == 0 {
 			return err
 		}
@@ -143,10 +166,10 @@ type dueSchedule struct {
 
 // lockDue locks and returns up to limit due schedules. It reads past those that this process cannot
 // parse, as for lack of a time zone, because they stay the most overdue and would fill every batch.
-func (s *Scheduler) lockDue(ctx context.Context, tx *store.Store, name string, limit int) ([]dueSchedule, error) {
+func (s *Scheduler) lockDue(ctx context.Context, tx *store.Store, names []string, limit int) ([]dueSchedule, error) {
 	var due []dueSchedule
 	for offset := 0; len(due) < limit; offset += limit {
-		rows, now, err := tx.Schedules().LockDueSchedules(ctx, name, offset, limit)
+		rows, now, err := tx.Schedules().LockDueSchedules(ctx, names, offset, limit)
 		if err != nil {
 			return nil, err
 		}

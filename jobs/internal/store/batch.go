@@ -122,81 +122,10 @@ func (s Batches) CloseBatch(ctx context.Context, batch int64) error {
 			return tx.Batches().isBatch(ctx, batch)
 		}
 		if _, ok := tx.on.(callerTx); ok { // the caller's snapshot may hide members
-			return tx.Batches().watchMember(ctx, edge{batch, -batch}) // no job has that ID, so Drain moves on
+			return tx.Batches().watchMembers(ctx, []edge{{batch, -batch}}) // no job has that ID, so Drain moves on
 		}
-		return tx.Batches().advanceBatch(ctx, edge{batch, 0})
+		return tx.Batches().advance(ctx, map[int64]int64{batch: 0})
 	})
-}
-
-// advanceBatches calls advanceBatch for those of the removed links that belonged to batches.
-func (s Batches) advanceBatches(ctx context.Context, removed []edge) error {
-	if len(removed) == 0 {
-		return nil
-	}
-	member := map[int64]int64{}
-	var ids []int64
-	for _, e := range removed {
-		member[e.job], ids = e.after, append(ids, e.job)
-	}
-	where, args := s.hasID(distinct(ids))
-	batches, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where+isClosedBatch, args...)
-	for _, batch := range batches {
-		if err == nil {
-			err = s.advanceBatch(ctx, edge{batch, member[batch]})
-		}
-	}
-	return err
-}
-
-// memberPage bounds the members that advanceBatch reads at once.
-const memberPage = 2000
-
-// advanceBatch links a locked batch to the last unfinished one of the next page of members, since
-// they mostly end in order. If that page has none, it links to the page's end, and Drain continues
-// from there.
-//
-// The batch proceeds after a pass from its first member to its last has found none unfinished. The
-// edge to 0 has, in last_outcome, the member that such a pass has reached.
-func (s Batches) advanceBatch(ctx context.Context, previous edge) error {
-	var reached string
-	err := s.one(ctx, `SELECT COALESCE((SELECT last_outcome FROM nines_job_edges WHERE job_id=? AND after_id=0 {wait}),'')`,
-		[]any{previous.job}, &reached)
-	after := max(previous.after, 0)
-	for inPass := after == 0 || reached == number(after); err == nil; after, inPass = 0, true {
-		var members, last, next int64
-		err = s.one(ctx, `SELECT count(*), COALESCE(max(after_id),0),
-			COALESCE(max(CASE WHEN (SELECT state FROM nines_jobs WHERE id=after_id)<{done} THEN after_id END),0)
-			FROM (SELECT after_id FROM nines_job_edges`+s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``)+`
-				WHERE job_id=? AND after_id>? ORDER BY after_id LIMIT `+s.limit(memberPage)+`) page`,
-			[]any{previous.job, after}, &members, &last, &next)
-		mark := ""
-		if next == 0 && members == memberPage {
-			next = last
-			if inPass {
-				mark = number(last)
-			}
-		}
-		if err == nil && mark != reached {
-			err = s.run(ctx, `UPDATE nines_job_edges SET last_outcome=? WHERE job_id=? AND after_id=0`, orNull(mark), previous.job)
-		}
-		switch {
-		case err != nil:
-		case next != 0:
-			return s.watchMember(ctx, edge{previous.job, next})
-		case inPass:
-			_, err = s.updateIDs(ctx, []int64{previous.job}, unblocked, isClosedBatch)
-			return err
-		}
-	}
-	return err
-}
-
-// watchMember links a batch to a member, which may have ended or end before the commit.
-func (s Batches) watchMember(ctx context.Context, e edge) error {
-	if err := s.Dependencies().insertEdges(ctx, `nines_job_waits`, []edge{e}); err != nil {
-		return err
-	}
-	return s.Events().Defer(ctx, Changes{Ended: []int64{e.after}})
 }
 
 // rewatch repairs the closed batches whose links a node of an earlier release has removed.
@@ -259,7 +188,7 @@ func (s Batches) PruneMembers(ctx context.Context) (more bool, err error) {
 }
 
 // restartPasses makes the batches of retried jobs forget which members they have seen ended; see
-// advanceBatch.
+// advance.
 func (s Batches) restartPasses(ctx context.Context, members []int64) error {
 	batches, err := s.ids(ctx, `SELECT job_id FROM nines_job_edges WHERE after_id IN (`+numbers(members)+`) AND job_id+0<after_id`)
 	if len(batches) == 0 {

@@ -14,7 +14,8 @@ const cancelRequested = `(cancel=1 OR (SELECT 1 FROM nines_job_events
 	WHERE job_id=nines_jobs.id AND topic+0={cancel} LIMIT 1) IS NOT NULL)`
 
 // cancelWaiting cancels those of the locked jobs that wait and meet the conditions in and, and
-// returns them for announce. An empty reason keeps the error of the last attempt.
+// returns them for announce. reason is an expression for their error, or "" to keep that of the
+// last attempt.
 func (s Control) cancelWaiting(ctx context.Context, ids []int64, reason, and string) (cancelled []int64, err error) {
 	if len(ids) == 0 {
 		return nil, nil
@@ -25,25 +26,28 @@ func (s Control) cancelWaiting(ctx context.Context, ids []int64, reason, and str
 	if err != nil {
 		return nil, err
 	}
+
+	var edges []edge
 	for _, j := range jobs {
 		cancelled = append(cancelled, j.id)
-		if s.Restricted() {
-			continue
-		}
-		if err := s.Dependencies().insertEdges(ctx, `nines_job_edges`, j.edges()); err != nil { // Link will not see it
+		edges = append(edges, j.edges()...)
+	}
+	if !s.Restricted() {
+		if err := s.Dependencies().insertEdges(ctx, `nines_job_edges`, edges); err != nil { // Link will not see them
 			return nil, err
 		}
 	}
+
 	set := `state={done}, outcome='cancelled', done_us={now}, held={no_hold}, order_turn=NULL`
 	if reason != "" {
-		set += `, error=` + s.quote(reason)
+		set += `, error=` + reason
 	}
 	_, err = s.updateIDs(ctx, cancelled, set, ``)
 	return cancelled, err
 }
 
 // cancel cancels locked jobs, or requests that if they run. It returns the latter, and announces
-// those of the former that meet the conditions in awaited.
+// those of the former that meet the conditions in awaited. reason is as for cancelWaiting.
 func (s Control) cancel(ctx context.Context, ids []int64, reason, awaited string) (running []int64, err error) {
 	cancelled, err := s.cancelWaiting(ctx, ids, reason, ``)
 	if err == nil {

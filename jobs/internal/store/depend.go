@@ -268,7 +268,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 	var met []int64
 	var edges []edge
 	var obsolete []string
-	failed := map[string][]int64{} // by reason
+	reasons := map[int64]string{} // of the jobs to cancel
 	for _, l := range slices.DeleteFunc(links, func(l link) bool { return !l.ended() }) {
 		if slices.Contains(locked, l.job) {
 			edges = append(edges, l.edge)
@@ -278,7 +278,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 			met = append(met, l.job)
 		} else {
 			reason := fmt.Sprintf("dependency %d did not succeed: %s", max(l.after, -l.after), l.outcome)
-			failed[reason] = append(failed[reason], l.job)
+			reasons[l.job] = s.quote(reason)
 		}
 	}
 	for chunk := range slices.Chunk(obsolete, waitsPerDelete) {
@@ -289,8 +289,8 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 	if err := s.insertEdges(ctx, `nines_job_edges`, edges); err != nil { // earlier releases write only links
 		return r, err
 	}
-	for reason, ids := range failed {
-		cancelled, err := s.Control().cancelWaiting(ctx, ids, reason, isLinked)
+	if len(reasons) > 0 {
+		cancelled, err := s.Control().cancelWaiting(ctx, idsIn(reasons), caseOf(`id`, reasons), isLinked)
 		if err == nil {
 			err = s.Events().announce(ctx, cancelled, ``)
 		}
@@ -355,15 +355,27 @@ func (s Dependencies) restoreDependencies(ctx context.Context, ids []int64) erro
 	edges, err := collect(ctx, s, (*edge).fields, `SELECT job_id, after_id FROM nines_job_edges
 		WHERE job_id IN (`+numbers(ids)+`) AND (last_outcome NOT IN ('succeeded','warning')
 			OR (SELECT 1 FROM nines_jobs WHERE id=after_id) IS NOT NULL)`)
+	if err != nil {
+		return err
+	}
 	after := map[int64][]int64{}
 	for _, e := range edges {
 		after[e.job] = append(after[e.job], e.after)
 	}
-	for id, list := range after {
-		if err == nil {
-			_, err = s.updateIDs(ctx, []int64{id}, `state={blocked}, held={for_links}, after_ids='`+numbers(distinct(list))+`'`,
-				` AND after_ids IS NULL AND state+0<{running}`)
+
+	const bytesPerID = 21
+	size := func(id *int64) int { return bytesPerID * len(after[*id]) }
+	for chunk := range chunkBySize(idsIn(after), batchSize, size) {
+		lists := map[int64]string{}
+		for _, id := range chunk {
+			lists[id] = s.quote(numbers(distinct(after[id])))
+		}
+
+		_, err := s.updateIDs(ctx, chunk, `state={blocked}, held={for_links}, after_ids=`+caseOf(`id`, lists),
+			` AND after_ids IS NULL AND state+0<{running}`)
+		if err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }

@@ -43,14 +43,24 @@ func (s Keys) admitLimited(ctx context.Context, keys []LimitKey) (total int, lef
 	for _, k := range keys {
 		byKind[k.Kind] = append(byKind[k.Kind], k.Key)
 	}
+	leave := func(kind string, keys []string) {
+		for _, key := range keys {
+			left = append(left, LimitKey{kind, key})
+		}
+	}
+
+	slice := NewTimeSlice(ctx)
 	for kind, keys := range byKind {
+		if !slice.Next() {
+			leave(kind, keys)
+			continue
+		}
+
 		p := limitPlanner{kind: kind}
 		n, again, failure := s.admit(ctx, limitFamily+kind, keys, func(s Keys, ctx context.Context, keys []string) ([]move, error) {
 			return p.plan(ctx, s, keys, 8) // usually one job fits
 		})
-		for _, key := range again {
-			left = append(left, LimitKey{kind, key})
-		}
+		leave(kind, again)
 		total += n
 		if failure == nil && p.parks { // a queue may have been resumed meanwhile
 			var rules QueueRules

@@ -43,7 +43,13 @@ func (s Attempts) PruneProgress(ctx context.Context) (more bool, err error) {
 	const ended = `COALESCE((SELECT state FROM nines_jobs WHERE id=job_id AND attempt=job_attempt),{done})<>{running}`
 	rows, err := collect(ctx, s, func(a *Attempt) []any { return []any{&a.ID, &a.Number} },
 		`SELECT job_id, job_attempt FROM nines_job_progress WHERE `+ended+` LIMIT {batch}`)
+
+	slice := NewTimeSlice(ctx)
 	for attempt, group := range byNumber(rows) {
+		if !slice.Next() {
+			return n > 0, nil
+		}
+
 		deleted, err := s.deleteFree(ctx, `nines_job_progress`,
 			`job_id`, `job_id IN (`+numbers(jobsOf(group))+`)`, ` AND job_attempt=`+number(attempt))
 		n += deleted

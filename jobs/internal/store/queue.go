@@ -112,13 +112,47 @@ func (s Queues) servedQueues(ctx context.Context) (queues []string, err error) {
 	return queues, err
 }
 
+// setPaused must be called within changeRules.
 func (s Queues) setPaused(ctx context.Context, queues []string, on bool) error {
-	for _, queue := range distinct(queues) {
-		if err := s.setRule(ctx, queue, `paused=?`, flag(on)); err != nil {
+	paused := number(flag(on))
+	for chunk := range slices.Chunk(distinct(queues), batchSize) {
+		rows := make([]string, len(chunk))
+		for i, queue := range chunk {
+			rows[i] = `(` + s.quote(queueLock+queue) + `,` + paused + `)`
+		}
+
+		err := s.run(ctx, `INSERT INTO nines_job_locks (name, paused) VALUES `+strings.Join(rows, ",")+
+			s.ifMySQL(` ON DUPLICATE KEY UPDATE`, ` ON CONFLICT (name) DO UPDATE SET`)+` paused=`+paused)
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// readyQueues returns the queues that have ready jobs without a tenant. Each page skips the rest of
+// the last one's queue, so the cost does not grow with the backlog.
+func (s Queues) readyQueues(ctx context.Context) (queues []string, err error) {
+	const pageSize = 100
+	lane := s.ifMySQL(`lane`, `queue`)
+	for last := ""; ; {
+		page, err := collect(ctx, s, column[string], `SELECT `+lane+` FROM `+s.using("claim")+`
+			WHERE {lane}>`+s.quote(last)+` ORDER BY `+lane+` LIMIT `+s.limit(pageSize))
+		if err != nil {
+			return nil, err
+		}
+
+		for _, last = range slices.Compact(page) {
+			if queue, tenant := SplitLane(last); tenant != "" {
+				_, last = laneBounds(queue)
+			} else {
+				queues = append(queues, queue)
+			}
+		}
+		if len(page) < pageSize {
+			return queues, nil
+		}
+	}
 }
 
 // spreadPause repeats a pause of AllQueues for each queue that is served or has ready jobs, for the
@@ -132,17 +166,15 @@ func (s Queues) spreadPause(ctx context.Context, delayed bool) error {
 			WHERE {waits} ORDER BY {waits_us} LIMIT `+s.limit(20*batchSize)+`) page`)
 		queues = append(queues, more...)
 	}
-	for last, lane := "", s.ifMySQL(`lane`, `queue`); err == nil; {
-		err = s.one(ctx, `SELECT `+lane+` FROM `+s.using("claim")+` WHERE {lane}>`+s.quote(last)+` ORDER BY `+lane+` LIMIT 1`, nil, &last)
-		if queue, tenant := SplitLane(last); tenant != "" {
-			_, last = laneBounds(queue)
-		} else if err == nil {
-			queues = append(queues, queue)
-		}
-	}
-	if !errors.Is(err, sql.ErrNoRows) {
+	if err != nil {
 		return err
 	}
+	ready, err := s.readyQueues(ctx)
+	if err != nil {
+		return err
+	}
+	queues = append(queues, ready...)
+
 	rules, err := s.QueueRules(ctx)
 	queues = slices.DeleteFunc(queues, func(queue string) bool { return rules[queue].Paused || strings.Contains(queue, " ") })
 	if err != nil || len(queues) == 0 {

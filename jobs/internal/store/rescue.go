@@ -53,31 +53,52 @@ const goneText = "the node that ran it is gone"
 // Rescue applies a verdict to those of the jobs that still have the owner and the attempt number,
 // and returns how many did. It skips locked rows, since a stalled worker may hold a transaction. On
 // MySQL it also skips a job that would end while its unique key is locked; see keyFree.
-func (s Nodes) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (int, error) {
+func (s Nodes) Rescue(ctx context.Context, orphans []Attempt, v Verdict) (int, error) {
 	if v.Failed {
-		return s.rescue(ctx, owner, attempt, ids, v, ` AND {key_free}`)
+		return s.rescue(ctx, orphans, v, ` AND {key_free}`)
 	}
-	return s.rescue(ctx, owner, attempt, ids, v, ` AND (cancel=0 OR {key_free})`)
+	return s.rescue(ctx, orphans, v, ` AND (cancel=0 OR {key_free})`)
 }
 
 // KeepVerdict stores a verdict for those of the jobs that Rescue has skipped. The event is deleted
 // with its job.
-func (s Nodes) KeepVerdict(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) error {
+func (s Nodes) KeepVerdict(ctx context.Context, orphans []Attempt, v Verdict) error {
 	text, _ := json.Marshal(v) // it has only flags and numbers
-	return s.run(ctx, `INSERT INTO nines_job_events (topic, job_id, due_us, kind) SELECT {verdict}, id, attempt, `+
-		s.quote(string(text))+` FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+s.isRunning(owner, attempt))
+	for chunk := range slices.Chunk(orphans, batchSize) {
+		err := s.run(ctx, `INSERT INTO nines_job_events (topic, job_id, due_us, kind) SELECT {verdict}, id, attempt, `+
+			s.quote(string(text))+s.fromOrphans(chunk))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fromOrphans selects those of the jobs that still run with their owners and attempt numbers.
+func (s Nodes) fromOrphans(orphans []Attempt) string {
+	owners := map[int64]string{}
+	attempts := map[int64]string{}
+	for _, a := range orphans {
+		owners[a.ID] = s.quote(a.Owner)
+		attempts[a.ID] = number(a.Number)
+	}
+
+	return ` FROM {by_id} WHERE id IN (` + numbers(idsIn(owners)) + `) AND state+0={running}
+		AND owner=` + caseOf(`id`, owners) + ` AND attempt=` + caseOf(`id`, attempts)
 }
 
 // RescueWaiting is Rescue for one job, but waits up to LockWait for its unique key; see keyFree.
 func (s Nodes) RescueWaiting(ctx context.Context, a Attempt, v Verdict) (n int, err error) {
 	_, err = s.WithFree(ctx, []int64{a.ID}, nil, func(tx *Store, free []int64) error {
-		n, err = tx.Nodes().rescue(ctx, a.Owner, a.Number, free, v, ``)
+		if len(free) > 0 {
+			n, err = tx.Nodes().rescue(ctx, []Attempt{a}, v, ``)
+		}
 		return err
 	})
 	return n, err
 }
 
-func (s Nodes) rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict, and string) (total int, err error) {
+func (s Nodes) rescue(ctx context.Context, orphans []Attempt, v Verdict, and string) (total int, err error) {
 	state, outcome, more := `{ready}`, OutRetryable, ``
 	if v.Failed {
 		state, outcome = `{done}`, OutFailed
@@ -91,11 +112,10 @@ func (s Nodes) rescue(ctx context.Context, owner string, attempt int64, ids []in
 		error='` + goneText + `', errors=` + history + `, owner=NULL, done_us={now}, deadline_us=0,
 		progress=` + livePercent + `, note=` + liveNote + `,
 		uncounted=uncounted+` + number(flag(v.Uncounted)) + `, crashes=` + number(v.Crashes) + more
-	for chunk := range slices.Chunk(ids, batchSize) {
+	for chunk := range slices.Chunk(orphans, batchSize) {
 		n := 0
 		err := s.InTx(ctx, func(tx *Store) error {
-			locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`)
-				AND owner=? AND attempt=? AND state+0={running}`+and+` {lock}`, owner, attempt)
+			locked, err := tx.ids(ctx, `SELECT id`+s.fromOrphans(chunk)+and+` {lock}`)
 			if err == nil {
 				_, err = tx.updateIDs(ctx, locked, `cancel=1`, ` AND `+cancelRequested)
 			}

@@ -171,7 +171,7 @@ func (s Schedules) DeleteSchedule(ctx context.Context, name string) (found bool,
 				chunk, err = tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`) ORDER BY id {wait}`)
 			}
 			if err == nil {
-				_, err = tx.Control().cancelWaiting(ctx, chunk, "its schedule was removed", ``)
+				_, err = tx.Control().cancelWaiting(ctx, chunk, s.quote("its schedule was removed"), ``)
 			}
 		}
 		return err

@@ -41,13 +41,15 @@ func (s Schedules) EarliestWithSpec(ctx context.Context, prefix string) (name st
 	return name, due, now, notFound(err)
 }
 
-// LockDueSchedules locks a page of the due schedules, or only the named one if name is not empty.
+// LockDueSchedules locks a page of the due schedules, or only of the named ones if there are any.
 // The most overdue come first, so that all are equally late when the scheduler is behind. It skips
 // locked rows, so it need not follow the order by name in which others lock them.
-func (s Schedules) LockDueSchedules(ctx context.Context, name string, offset, limit int) (due []Schedule, now int64, err error) {
+func (s Schedules) LockDueSchedules(ctx context.Context, names []string, offset, limit int) (due []Schedule, now int64, err error) {
 	query, args := selectSchedules+scheduleIsDue, []any(nil)
-	if name != "" {
-		query, args = query+` AND name=?`, []any{name}
+	if len(names) > 0 {
+		var among string
+		among, args = s.amongNames(names)
+		query += ` AND name` + among
 	}
 	due, err = collect(ctx, s, func(c *Schedule) []any { return c.fields(&now) },
 		query+` ORDER BY next_us, name LIMIT `+number(limit)+` OFFSET `+number(offset)+` {lock}`, args...)
@@ -190,7 +192,7 @@ func (s Schedules) ReplaceLive(ctx context.Context, names []string) (running []i
 	}
 	free, locked, err := s.lockFree(ctx, distinct(ids), nil)
 	if err == nil {
-		running, err = s.Control().cancel(ctx, free, "replaced by a newer slot", ``)
+		running, err = s.Control().cancel(ctx, free, s.quote("replaced by a newer slot"), ``)
 	}
 	if err == nil {
 		locked, err = s.Control().cancelLater(ctx, locked)

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -17,9 +16,6 @@ func (s Dependencies) isStranded() string {
 	return `state*1={blocked} AND (held+0={for_order} AND order_key IS NULL
 		OR held+0={for_jobs} AND (` + s.firstLink() + `) IS NULL)`
 }
-
-// relinksPerTx keeps a transaction short, because each job takes a statement.
-const relinksPerTx = 20
 
 // fromStrandable reads the jobs that are held ForJobs or ForOrder in index order, starting at a
 // cursor. Within a hold, that is by ID on MySQL and by time elsewhere.
@@ -73,26 +69,20 @@ func (s Sweeps) findStranded(ctx context.Context, at *Cursor) (ids []int64, err 
 }
 
 // sweepStranded is SweepPage for SweepStranded.
-func (s Sweeps) sweepStranded(ctx context.Context, at *Cursor) (total int, err error) {
+func (s Sweeps) sweepStranded(ctx context.Context, at *Cursor) (n int, err error) {
 	ids, err := s.findStranded(ctx, at)
-	if err != nil {
+	if len(ids) == 0 {
 		return 0, err
 	}
 
-	for chunk := range slices.Chunk(ids, relinksPerTx) {
-		n := 0
-		locked, err := s.WithFree(ctx, chunk, nil, func(tx *Store, free []int64) (err error) {
-			n, err = tx.Dependencies().relink(ctx, free)
-			return err
-		})
-		if err != nil {
-			return total, err
-		}
-		if len(locked) < len(chunk) {
-			total += n
-		}
+	locked, err := s.WithFree(ctx, ids, nil, func(tx *Store, free []int64) (err error) {
+		n, err = tx.Dependencies().relink(ctx, free)
+		return err
+	})
+	if err != nil || len(locked) == len(ids) {
+		return 0, err
 	}
-	return total, nil
+	return n, nil
 }
 
 // relink returns those of the locked jobs that are stranded to Link, and counts them. A missing

@@ -34,7 +34,7 @@ func (s Attempts) supersede(ctx context.Context, id int64, key string) error {
 // cancelSuperseded cancels the superseded jobs among those that the transaction has just returned
 // to their queues.
 func (s Attempts) cancelSuperseded(ctx context.Context, ids []int64) error {
-	_, err := s.Control().cancelWaiting(ctx, ids, supersededText, ` AND `+s.isSuperseded())
+	_, err := s.Control().cancelWaiting(ctx, ids, s.quote(supersededText), ` AND `+s.isSuperseded())
 	return err
 }
 

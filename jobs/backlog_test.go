@@ -151,6 +151,24 @@ func TestBacklogOfSchedulesBesideAFailingOne(t *testing.T) {
 	})
 }
 
+func TestBacklogOfHeldSlotsScansNoTable(t *testing.T) {
+	t.Parallel()
+	b := newTestbed(t, "mysql8")
+	db := open(t, b.driver, b.dsn)
+	db.SetMaxOpenConns(1)
+	r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
+	b.putMany(r, backlogRows, "", nil)
+	b.exec(`ALTER TABLE nines_jobs STATS_AUTO_RECALC=0`)
+	b.exec(`ANALYZE TABLE nines_jobs`)
+	b.exec(`UPDATE nines_jobs SET state=0, held=1, run_us=1, schedule=id`)
+
+	before := b.rowsRead(db)
+	n, _, err := r.Store().Promotions().PromoteSlots(t.Context(), 1, new(time.Time))
+	require.NoError(t, err)
+	require.Equal(t, backlogRows, n)
+	require.Less(t, b.rowsRead(db)-before, int64(30*backlogRows))
+}
+
 // outOfTime imitates a context whose deadline is always about to pass.
 type outOfTime struct{ context.Context }
 

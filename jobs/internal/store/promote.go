@@ -80,7 +80,8 @@ func firstDue(hold string) string {
 const slotIsFree = `{for_slot} AND (schedule IS NULL OR NOT EXISTS (SELECT 1` + ofSchedule + `p.id<nines_jobs.id)
 	AND (SELECT 1` + ofSchedule + `p.held+0<>{for_slot} LIMIT 1) IS NULL)`
 
-const ofSchedule = ` FROM nines_jobs p WHERE p.{live_of}=nines_jobs.schedule AND p.state<{done} AND `
+// Most jobs have no schedule, so without the hint MySQL would scan the table for each one that has.
+const ofSchedule = ` FROM nines_jobs p {by_schedule} WHERE p.{live_of}=nines_jobs.schedule AND p.state<{done} AND `
 
 // dueJob is a job that Promote makes ready.
 type dueJob struct {

@@ -23,6 +23,7 @@ var clockSQL = map[dialect.Dialect]string{
 // keeps PostgreSQL with outdated statistics from preferring one to the primary key.
 var indexMacros = []struct{ name, partial, mysql string }{
 	{"{by_id}", "nines_jobs", "nines_jobs FORCE INDEX (PRIMARY)"},
+	{"{by_schedule}", "", "FORCE INDEX (nines_jobs_live)"},
 	{"{held}", "state+0<{ready} AND held", "held"},
 	{"{blocked_by}", "state+0<{ready} AND held", "held"},
 	{"{kind_lane}", "state+0={ready} AND queue", "lane"},

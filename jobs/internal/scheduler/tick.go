@@ -14,7 +14,7 @@ import (
 const (
 	tickBatch = 500 // schedules in one transaction
 	tickRows  = 500 // a transaction takes no further schedule after this many slots
-	maxGroup  = 32  // schedules in one transaction after a failure
+	maxGroup  = 128 // schedules in one transaction after a failure
 )
 
 var errTaken = errors.New("another scheduler was here first")
@@ -89,8 +89,8 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 }
 
 // tickSeparately keeps a failing or slow schedule from blocking the others. Such a schedule soon is
-// the most overdue, so the first transaction has only one, and each success doubles the number. The
-// schedules of a group that fails get a transaction each.
+// the most overdue, so the first transaction has only one, and each success doubles the number. A
+// group that fails begins again at one. If it was slow, all its schedules get a transaction each.
 func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	names, err := s.store.Schedules().DueSchedules(ctx)
 	if err != nil {
@@ -111,17 +111,20 @@ func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (
 		group := names[i:min(i+size, len(names))]
 		limited, stop := context.WithTimeout(ctx, timeout)
 		_, err := s.advanceDue(limited, group, len(group))
+		slow := limited.Err() != nil
 		stop()
 
 		switch {
 		case err == nil:
 			i += len(group)
 			size = min(2*size, maxGroup)
-		case len(group) > 1:
-			singlyUntil = i + len(group)
-		default:
+		case len(group) == 1:
 			faults = append(faults, fmt.Errorf("schedule %q: %w", names[i], err))
 			i++
+		case slow:
+			singlyUntil = i + len(group)
+		default:
+			size = 1
 		}
 	}
 

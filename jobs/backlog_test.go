@@ -218,3 +218,21 @@ func TestBacklogIsLeftToTheNextRoundNearADeadline(t *testing.T) {
 		})
 	}
 }
+
+func TestBacklogOfQueuesIsClaimedOverSeveralRounds(t *testing.T) {
+	b := newTestbed(t, "sqlite")
+	queues := map[string]int{"default": 2, "x": 2, "y": 2}
+	r := b.runner(func(cfg *jobs.Config) { cfg.Queues = queues })
+	addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
+	for queue := range queues {
+		b.put(r, "", &jobs.EnqueueOptions{Queue: queue})
+	}
+	round, err := r.ClaimRounds(t.Context())
+	require.NoError(t, err)
+
+	for left := len(queues) - 1; left >= 0; left-- {
+		_, err := round(outOfTime{t.Context()})
+		require.NoError(t, err)
+		b.requireRows(left, `nines_jobs WHERE state=1`)
+	}
+}

@@ -46,6 +46,7 @@ type claimer struct {
 	usedDedicated  bool                 // a claimed job has taken no worker of its queue
 	unknownOutcome bool                 // the last claim failed, but it may have committed
 	nextLostCheck  time.Time            // when to look for lost claims even without a failure
+	resumeAt       string               // the first queue that the last round had no time for, or ""
 	calls          overtaking
 	yielding       yielding
 	isolation
@@ -193,7 +194,17 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		backlog = true
 	}
 
-	for _, queue := range open {
+	// Each queue takes statements, so a lap through many of them can need several rounds.
+	first := max(slices.Index(open, c.resumeAt), 0)
+	c.resumeAt = ""
+	backlog = backlog || first > 0
+	slice := store.NewTimeSlice(ctx)
+	for _, queue := range open[first:] {
+		if !slice.Next() {
+			c.resumeAt = queue
+			return 0, nil
+		}
+
 		free := c.attempts.freeWorkers(queue)
 		if free == 0 { // SetConcurrency has just lowered it
 			continue

@@ -16,5 +16,6 @@
 //
 // The taught setups get a new event unless it is special, and so does any setup that names it. Then
 // run make drills-matrix, or TestMatrixIsCurrent fails, and add a row to the tables of
-// docs/reliability.md. A new guarantee needs a fault in plants_test.go that breaks it.
+// docs/reliability.md. A new guarantee needs the next free number there, and a fault in
+// plants_test.go that breaks it.
 package drills

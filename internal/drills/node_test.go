@@ -222,7 +222,7 @@ func (n *node) tryToBegin(op string, args ...string) (finish func(), err error) 
 	if outcome.Op == op {
 		return nil, fmt.Errorf("%s has not begun on %s: %s", op, n.name, outcome.Err)
 	}
-	if slices.Contains(laws.Statements, op) {
+	if slices.Contains(laws.Statements, op) || slices.Contains(laws.Calls, op) {
 		r.longWork = append(r.longWork, laws.Record{Node: n.name, Op: op, Start: since})
 	}
 	return func() { p.finish(op) }, nil

@@ -79,7 +79,7 @@ func (r *rig) peak(name string, spared ...string) laws.Fault {
 	r.await(laws.Bound, func(h *laws.History) bool { return len(h.Select("batch start", "")) == len(r.nodes) })
 	r.enqueue(batch{Jobs: 1, Delay: brief})
 
-	all := slices.Concat(needPool, needBroker, []string{"leader", "proxy", "cache", "hit", "forward", "ready", "health"})
+	all := slices.Concat(needPool, needBroker, []string{"leader", "proxy", "cache", "evict", "hit", "forward", "ready", "health"})
 	blocks := slices.DeleteFunc(all, func(op string) bool { return slices.Contains(spared, op) })
 	return laws.Fault{Name: name, Peak: true, Blocks: blocks, Borrows: r.setup.maxSessions()}
 }
@@ -87,7 +87,7 @@ func (r *rig) peak(name string, spared ...string) laws.Fault {
 // withSilence allows for a peak in which two nodes are silent for seconds. A third one cannot tell
 // that from a freeze, and takes over their topics without a copy. Subscribers must be told of that.
 func withSilence(f laws.Fault) laws.Fault {
-	f.Loses = append([]string{"outbox"}, nodeNames...)
+	f.Loses = append([]string{"outbox", "receipts"}, nodeNames...)
 	return f
 }
 

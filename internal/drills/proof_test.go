@@ -40,7 +40,7 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.4", "locked-table-takes-pool", "one-pool-pgx/alter", `^guest: .* held \d+ connections .* share is 8`},
 	{"0.1.4", "rotation-stops-cluster", "one-pool-pgx/rotation", `^back: .* (leader|publish) on`},
 	{"0.1.4", "lost-host-is-not-left", "one-pool-pgx/lost-host", `^back: .* (queries|reads|enqueue) on`},
-	{"0.1.4", "read-only-restarts-leader", "pgx/read-only", `^back: .* leader began anew`},
+	{"0.1.4", "read-only-restarts-leader", "pgx/read-only", `^back: .* leader started a new term`},
 	// The parts' late statements alone leave about 110 clients, so the pattern asks for 200 or more.
 	{"0.1.4", "probes-fill-pooler", "two-pgbouncers/paused-pooler", `^guest: .* had ([2-9]|\d\d+)\d\d clients`},
 	{"0.1.4", "waiting-commit-is-ended", "router-pgx/missing-standby", `^guest: .* long commit on`},
@@ -49,12 +49,12 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 
 	{"0.1.5", "peak-makes-nodes-unready", "pgx/busy-logins", `^honest: .* unready .* was paused`},
 	{"0.1.5", "balancer-refuses-logins", "haproxy/busy-logins", `^guest: .* login .* 503`},
-	{"0.1.5", "workers-starve-leader", "pgx/busy-jobs", `^back: .* leader began anew`},
-	{"0.1.5", "busy-node-loses-jobs", "pgx/waking-jobs", `^guest: .* healthy job .* (is gone|is stale)`},
-	{"0.1.5", "slow-response-ends-lead", "pgx/busy-database", `^back: .* leader began anew`},
-	{"0.1.5", "late-publishes-pile-up", "pgx/publish-flood", `^guest: .* heap has grown`},
-	{"0.1.5", "writes-stay-on-old-master", "mysql/demotion", `^back: .* calls of queries failed .* read-only`},
-	{"0.1.5", "node-without-pool-leads", "pgx/refused-pool", `^back: .* calls of leader failed .* to a peer`},
+	{"0.1.5", "workers-starve-leader", "pgx/busy-jobs", `^back: .* leader started a new term`},
+	{"0.1.5", "busy-node-loses-jobs", "pgx/waking-jobs", `^guest: G4 .* healthy job .* (is gone|is stale)`},
+	{"0.1.5", "slow-response-ends-lead", "pgx/busy-database", `^back: .* leader started a new term`},
+	{"0.1.5", "late-publishes-pile-up", "pgx/publish-flood", `^guest: G5 .* heap has grown`},
+	{"0.1.5", "writes-stay-on-old-master", "mysql/demotion", `^back: B5 .* calls of queries failed .* read-only`},
+	{"0.1.5", "node-without-pool-leads", "pgx/refused-pool", `^back: B5 .* calls of leader failed .* to a peer`},
 	{"0.1.5", "worker-keeps-silent-pool", "pq/silent-worker", `^guest: .* burst on idler`},
 	{"0.1.5", "pooled-master-stays-lost", "pooled-pgx/lost-master", `^back: .* (queries|reads) on`},
 	{"0.1.5", "pooled-replica-stays-lost", "pooled-pgx/lost-replica", `^honest: .* has not passed again: .* replica`},
@@ -85,6 +85,29 @@ func TestPlantsFitTheLibrary(t *testing.T) {
 	for _, known := range knownFaults {
 		cellNamed(t, known.cell)
 	}
+}
+
+func TestEachGuaranteeHasAFault(t *testing.T) {
+	numbers := func(pattern, text string) (found []string) {
+		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+			found = append(found, match[1])
+		}
+		slices.Sort(found)
+		return slices.Compact(found)
+	}
+
+	var violations []string
+	for _, p := range plants {
+		violations = append(violations, p.violation)
+	}
+	for _, known := range knownFaults {
+		violations = append(violations, known.violation)
+	}
+	proven := numbers(`: ([A-Z]\d+) `, strings.Join(violations, "\n"))
+
+	page, err := os.ReadFile(filepath.Join(workingTree, "docs/reliability.md"))
+	require.NoError(t, err)
+	require.Equal(t, numbers(`\| ([A-Z]\d+) \|`, string(page)), proven)
 }
 
 // A trial is a cell that must report a violation, with a faulty build of the program.

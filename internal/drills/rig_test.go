@@ -61,6 +61,8 @@ func (r *rig) run(e event) *laws.History {
 	finishers := []func(){
 		bystander.begin("download"),
 		bystander.begin("transaction"),
+		bystander.begin("wait"),
+		bystander.begin("upload"),
 		bystander.begin("statement", (e.length + 2*time.Second).String()),
 	}
 
@@ -77,8 +79,10 @@ func (r *rig) run(e event) *laws.History {
 	for _, finish := range finishers {
 		finish()
 	}
+	r.drain()
 	r.auditFiles(bystander)
 	r.settle() // A part that has worked only once has not recovered.
+	r.await(2*laws.Bound, func(h *laws.History) bool { return len(h.Select("drain", "")) == len(r.nodes) || h.Stuck() })
 
 	h := r.conclude()
 	h.Stop = r.stopNodes()
@@ -102,6 +106,13 @@ func (r *rig) bystander() *node {
 		return r.nodes[1]
 	}
 	return r.nodes[0]
+}
+
+// drain has each node wait until the library counts no work in flight.
+func (r *rig) drain() {
+	for _, n := range r.nodes {
+		_ = n.commands.Encode(map[string]any{"Op": "drain"}) // A process that has exited breaks a law.
+	}
 }
 
 // auditFiles has a node read every file that was acknowledged.

@@ -125,10 +125,11 @@ func (s setup) shares() map[string]laws.Share {
 
 // These are the operations that a fault can block, by what they need.
 var (
-	needJobTable = []string{"enqueue", "jobs", "schedule"}
+	needJobTable = []string{"enqueue", "jobs", "schedule", "purchase", "wait"}
 	needPool     = slices.Concat(needJobTable, []string{
 		"queries", "reads", "commit", "outbox", "fenced", "mutex", "trylock", "duty",
 		"values", "limits", "reopened", "files", "old file",
+		"session", "claim", "append", "cleanup", "upload", "inventory",
 	})
 	needBroker = []string{"publish", "messages", "outbox"}
 )
@@ -137,7 +138,7 @@ var (
 func (s setup) needDatabase() []string {
 	ops := slices.Concat(needPool, []string{"leader", "proxy"})
 	if !s.tcp {
-		ops = append(ops, "cache", "hit", "forward")
+		ops = append(ops, "cache", "evict", "hit", "forward")
 	}
 	if !s.tcp && !s.redis {
 		ops = append(ops, needBroker...)

@@ -1,6 +1,7 @@
 package drills
 
 import (
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -23,15 +24,25 @@ func (r *rig) subscribe(name string, readTime time.Duration, nodes ...*node) err
 		urls = append(urls, "ws://"+n.addr+"/ws")
 	}
 
+	stream := laws.Stream{}
 	c, err := client.Dial(r.t.Context(), client.Config{
-		URLs: urls, Transport: client.WebSocket,
-		Topics:   append([]string{"outbox"}, nodeNames...),
+		URLs: urls, Transport: client.WebSocket, Header: http.Header{"User": {name}},
+		Topics:   append([]string{"outbox", "receipts"}, nodeNames...),
 		MinRetry: pollInterval, MaxRetry: 2 * pollInterval,
+		OnFrame: func(frame []byte) {
+			if err := stream.Next(frame); err != nil {
+				r.add(laws.Record{Node: name, Op: "frame", End: r.now(), Breaks: "S17", Wrong: err.Error()})
+			}
+		},
 		OnMessage: func(m client.Message) {
 			record := laws.Record{Node: name, Op: "messages", End: r.now(), Name: strings.Trim(string(m.Data), `"`)}
-			if m.Topic == "outbox" {
-				record.Op = "outbox"
+			switch {
+			case m.Ephemeral:
+				record.Op = "notice"
+			case m.Topic == "outbox", m.Topic == "receipts":
+				record.Op = m.Topic
 			}
+
 			_, sent, _ := strings.Cut(record.Name, "-")
 			nanoseconds, _ := strconv.ParseInt(sent, 10, 64)
 			record.Start = time.Duration(nanoseconds)
@@ -46,6 +57,15 @@ func (r *rig) subscribe(name string, readTime time.Duration, nodes ...*node) err
 	})
 	if err == nil {
 		r.t.Cleanup(func() { c.Close() })
+		go r.keepTyping(c)
 	}
 	return err
+}
+
+// keepTyping sends messages to the hub, which the program turns into ephemeral ones.
+func (r *rig) keepTyping(c *client.Client) {
+	const interval = 5 * time.Second
+	for ctx := r.t.Context(); ctx.Err() == nil; r.wait(interval) {
+		_ = c.Publish(ctx, "outbox", []byte("{}")) // A notice may be lost.
+	}
 }

@@ -7,26 +7,26 @@ import (
 
 // judgeBack requires that no operation goes without a success for longer than Bound, apart from the
 // time in which a fault blocks it. The other nodes must therefore recover while one is still away.
-func (h *History) judgeBack(violate report) {
+func (h *History) judgeBack(under reports) {
 	for _, t := range h.tracks() {
 		for _, s := range h.stalls(t, t.blockedBy) {
 			if s.length() > Bound {
-				violate(s.from, "%v did not work for %s: %s", t, seconds(s.length()), h.lastError(t, s))
+				under("B1")(s.from, "%v did not work for %s: %s", t, seconds(s.length()), h.lastError(t, s))
 			}
 		}
 	}
 
 	for _, r := range slices.Concat(h.Select("exit", ""), h.Stop) {
 		if r.Op == "exit" {
-			violate(r.End, "%s exited: %s", r.Node, r.Err)
+			under("B4")(r.End, "%s exited: %s", r.Node, r.Err)
 		}
 	}
 
-	h.judgeTenures("leader", violate)
-	h.judgeTenures("duty", violate)
-	h.judgeRescues(violate)
-	h.judgeStarts(violate)
-	h.judgePromises(violate)
+	h.judgeTenures("leader", under("B3"))
+	h.judgeTenures("duty", under("B3"))
+	h.judgeRescues(under("B2"))
+	h.judgeStarts(under("B1"))
+	h.judgePromises(under("B5"))
 }
 
 // tenuresPerFault allows for a takeover, and for the return to the preferred node.
@@ -35,7 +35,7 @@ const tenuresPerFault = 2
 // handoverDelay is how long the preferred node must have been well before it leads again.
 const handoverDelay = 10 * time.Second
 
-// judgeTenures requires that the work of a leader, or of a mutex's holder, begins anew only because
+// judgeTenures requires that the work of a leader, or of a mutex's holder, starts again only because
 // of a fault.
 func (h *History) judgeTenures(op string, violate report) {
 	used := make([]int, len(h.Faults))
@@ -52,7 +52,7 @@ func (h *History) judgeTenures(op string, violate report) {
 	for _, r := range h.Select("tenure", "") {
 		mayLapse := h.overloaded(op, r.End-Bound, r.End)
 		if r.Name == op && r.End > h.Start && !mayLapse && !explain(r.End) {
-			violate(r.End, "%s began anew on %s, more often than the event explains", op, r.Node)
+			violate(r.End, "%s started a new term on %s, more often than the event explains", op, r.Node)
 		}
 	}
 }

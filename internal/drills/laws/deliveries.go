@@ -9,11 +9,14 @@ import (
 // A route is a way to send something, and the operation under which the receiver records that.
 type route struct{ send, receive string }
 
-var routes = []route{{"publish", "messages"}, {"commit", "outbox"}}
+var routes = []route{{"publish", "messages"}, {"commit", "outbox"}, {"purchase", "receipts"}}
 
 func topic(r Record) string {
-	if r.Op == "commit" || r.Op == "outbox" {
+	switch r.Op {
+	case "commit", "outbox":
 		return "outbox"
+	case "purchase", "receipts":
+		return "receipts"
 	}
 	return sender(r)
 }
@@ -63,6 +66,7 @@ func (h *History) undelivered(until time.Duration) (missing []Record) {
 			}
 			for _, r := range h.successes(route.send, "") {
 				if h.Start <= r.Start && r.Start <= until && !received[r.Name] && !h.gapSince(node, r) {
+					r.Breaks = "S4"
 					r.Err = fmt.Sprintf("message %s of topic %s has not reached %s", r.Name, topic(r), node)
 					missing = append(missing, r)
 				}
@@ -70,4 +74,13 @@ func (h *History) undelivered(until time.Duration) (missing []Record) {
 		}
 	}
 	return missing
+}
+
+// judgeNotices requires that no subscriber gets the notice of its own typing, which excludes it.
+func (h *History) judgeNotices(violate report) {
+	for _, r := range h.Select("notice", "") {
+		if r.Name == r.Node {
+			violate(r.End, "%s got a message that excludes it", r.Node)
+		}
+	}
 }

@@ -14,23 +14,45 @@ var (
 		"login", "flood hub", "burst",
 	}
 	// Calls run statements for the application. They may also give up while a fault blocks them.
-	Calls = []string{"values", "limits", "reopened", "files", "old file", "enqueue", "trylock"}
+	Calls = []string{
+		"values", "limits", "reopened", "files", "old file", "enqueue", "trylock",
+		"purchase", "wait", "claim", "append", "cleanup", "upload", "inventory",
+	}
 	// JointCalls are like Calls, but depend on other nodes too, so a fault of any node may fail them.
-	JointCalls = []string{"publish", "cache", "proxy", "forward", "mutex", "fenced", "jobs", "schedule"}
+	JointCalls = []string{"publish", "cache", "proxy", "forward", "mutex", "fenced", "jobs", "schedule", "session", "evict"}
 )
 
-func (h *History) judgeGuest(violate report) {
-	h.judgeSampling(violate)
-	h.judgeSessions(violate)
-	h.judgeShares(violate)
-	h.judgeBatches(violate)
-	h.judgeHeaps(violate)
+func (h *History) judgeGuest(under reports) {
+	h.judgeSampling(under("G1"))
+	h.judgeSessions(under("G1"))
+	h.judgeShares(under("G2"))
+	h.judgeBatches(under("G4"))
+	h.judgeHeaps(under("G5"))
+	h.judgeInFlight(under("G6"))
 
 	for _, op := range slices.Concat(Statements, Calls, JointCalls) {
 		for _, r := range h.Select(op, "") {
 			if failed(r) && r.Start >= h.Start && !h.mayFail(r) {
-				violate(r.End, "%s on %s failed, although the event spared it: %s", op, r.Node, r.Err)
+				under("G3")(r.End, "%s on %s failed, although the event spared it: %s", op, r.Node, r.Err)
 			}
+		}
+	}
+}
+
+// judgeInFlight requires that the library's counts of work in flight return to zero.
+func (h *History) judgeInFlight(violate report) {
+	if h.Stuck() {
+		return // That breaks the second law, and the work may really be in flight.
+	}
+
+	for _, node := range h.Nodes {
+		if len(h.Select("drain", node)) == 0 {
+			violate(h.End, "the work in flight on %s was never counted", node)
+		}
+	}
+	for _, r := range h.Select("in flight", "") {
+		if r.Value != 0 {
+			violate(r.End, "the count of %s on %s has not returned to zero, and is %d", r.Name, r.Node, r.Value)
 		}
 	}
 }
@@ -42,8 +64,9 @@ func (h *History) mayFail(r Record) bool {
 
 	return h.anyFault(func(f Fault) bool {
 		timedOut := r.Late && f.concerns(r.Node)
-		// A node that stops cleanly hands over all its work, except for forwarded requests.
-		losesPeer := slices.Contains(JointCalls, r.Op) && (!f.Routine || r.Op == "forward")
+		// A node that stops cleanly hands over all its work, except for requests that name it.
+		handedOver := f.Routine && r.Op != "forward" && r.Op != "session"
+		losesPeer := slices.Contains(JointCalls, r.Op) && !handedOver
 		exposed := timedOut || losesPeer
 		return exposed && f.disturbs(r.Op) && f.overlaps(r.Start-Bound, r.End)
 	})

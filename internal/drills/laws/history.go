@@ -60,6 +60,8 @@ type Record struct {
 	Wrong      string `json:",omitempty"` // how a result differs from what the caller has stored
 	Late       bool   `json:",omitempty"` // the program's own timeout has passed
 	Refused    bool   `json:",omitempty"` // the result is correct but no progress, like a swap that has lost
+	Breaks     string `json:",omitempty"` // the guarantee that Wrong, or an Err of Unfinished, is about
+	NoEffect   bool   `json:",omitempty"` // the library has promised that the call did nothing
 }
 
 // A Row is a committed effect.
@@ -97,28 +99,36 @@ func (f Fault) disturbs(op string) bool {
 
 // A Violation is one breach of a law.
 type Violation struct {
-	Law  string
-	At   time.Duration
-	Text string
+	Law       string
+	Guarantee string // its number in docs/reliability.md, such as S4
+	At        time.Duration
+	Text      string
 }
 
-func (v Violation) String() string { return fmt.Sprintf("%s: at %s, %s", v.Law, seconds(v.At), v.Text) }
+func (v Violation) String() string {
+	return fmt.Sprintf("%s: %s at %s, %s", v.Law, v.Guarantee, seconds(v.At), v.Text)
+}
 
-// A report collects the violations of one law.
+// A report collects the violations of one guarantee.
 type report func(at time.Duration, format string, args ...any)
+
+// reports returns the report for a guarantee of one law.
+type reports func(guarantee string) report
 
 // Judge returns the violations of all laws.
 func (h *History) Judge() (all []Violation) {
-	under := func(law string) report {
-		return func(at time.Duration, format string, args ...any) {
-			all = append(all, Violation{law, at, fmt.Sprintf(format, args...)})
+	of := func(law string) reports {
+		return func(guarantee string) report {
+			return func(at time.Duration, format string, args ...any) {
+				all = append(all, Violation{law, guarantee, at, fmt.Sprintf(format, args...)})
+			}
 		}
 	}
-	h.judgeSafe(under(Safe))
-	h.judgeBack(under(Back))
-	h.judgeGuest(under(Guest))
-	h.judgeHonest(under(Honest))
-	h.judgeQuiet(under(Quiet))
+	h.judgeSafe(of(Safe))
+	h.judgeBack(of(Back))
+	h.judgeGuest(of(Guest))
+	h.judgeHonest(of(Honest))
+	h.judgeQuiet(of(Quiet))
 	return all
 }
 
@@ -147,6 +157,11 @@ func (h *History) Select(op, node string) (records []Record) {
 
 func (h *History) successes(op, node string) []Record {
 	return slices.DeleteFunc(h.Select(op, node), failed)
+}
+
+// acknowledged returns the calls that have reported an effect.
+func (h *History) acknowledged(op string) []Record {
+	return slices.DeleteFunc(h.successes(op, ""), func(r Record) bool { return r.Refused })
 }
 
 func failed(r Record) bool { return r.Err != "" }

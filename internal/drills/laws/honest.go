@@ -11,11 +11,11 @@ import (
 // checks are only sampled, and a sample can take seconds.
 const checkWindow = 3 * time.Second
 
-func (h *History) judgeHonest(violate report) {
+func (h *History) judgeHonest(under reports) {
 	for _, t := range h.tracks() {
 		sampled := slices.ContainsFunc(h.Select("check", t.node), func(r Record) bool { return slices.Contains(t.checks, r.Name) })
 		if len(t.checks) > 0 && !sampled {
-			violate(h.End, "%v has no check named %q", t, strings.Join(t.checks, " or "))
+			under("H1")(h.End, "%v has no check named %q", t, strings.Join(t.checks, " or "))
 		}
 
 		// In a peak, a part that works can still miss every deadline of the program.
@@ -25,16 +25,16 @@ func (h *History) judgeHonest(violate report) {
 		}
 		for _, s := range h.stalls(t, excuses) {
 			if s.length() > Bound && h.concealed(t, h.withDemand(t, s)) {
-				violate(s.from, "%v made no progress for %s, but the check %q passed",
+				under("H1")(s.from, "%v made no progress for %s, but the check %q passed",
 					t, seconds(s.length()), strings.Join(t.checks, " and "))
 			}
 		}
 	}
 	for _, r := range h.staleAlarms() {
-		violate(r.End, "the check %q on %s has not passed again: %s", r.Name, r.Node, r.Err)
+		under("H2")(r.End, "the check %q on %s has not passed again: %s", r.Name, r.Node, r.Err)
 	}
 	for _, node := range h.Web {
-		h.judgeReadiness(node, violate)
+		h.judgeReadiness(node, under("H3"))
 	}
 }
 

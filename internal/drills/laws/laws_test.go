@@ -21,6 +21,7 @@ func healthy() *History {
 	for at := 0 * s; at < h.End; at += s {
 		h.Ledger = append(h.Ledger, Row{Kind: "schedule", Name: h.Epoch.Add(at).Format(time.RFC3339)})
 	}
+	h.add(h.Settled, Record{Node: "a", Op: "drain"}, Record{Node: "b", Op: "drain"})
 	for _, t := range h.tracks() {
 		for _, check := range t.checks {
 			h.add(0, Record{Node: t.node, Op: "check", Name: check})
@@ -91,6 +92,14 @@ func TestLaws(t *testing.T) {
 	starts := add(Record{Node: "a", Op: "batch start", Name: "1"}, Record{Node: "b", Op: "batch start", Name: "2"})
 	heap := func(mib int64) Record { return Record{Node: "a", Op: "flood hub", Value: mib << 20} }
 	promise := func(h *History) { h.Promises = []Promise{{Op: "queries", From: 35 * s, To: 40 * s}} }
+	call := func(op string) Record { return Record{Node: "a", Op: op, Name: "x"} }
+	uncertain := func(op string) Record { return Record{Node: "a", Op: op, Name: "x", Err: "failed"} }
+	refusal := func(op string) Record { return Record{Node: "a", Op: op, Name: "x", Refused: true, NoEffect: true} }
+	inventory := addLater(Record{Op: "inventory"})
+	stored := call("stored")
+	rollback := Record{Op: "jobs", Name: "x", Refused: true}
+	jobRow := func(h *History) { h.Ledger = slices.Insert(h.Ledger, 0, Row{Kind: "jobs", Name: "x"}) }
+	purchaseRow := addRow(Row{Kind: "purchase", Name: "x"})
 	type steps = []func(*History)
 
 	for name, c := range map[string]struct {
@@ -98,7 +107,7 @@ func TestLaws(t *testing.T) {
 		steps steps
 	}{
 		"healthy":           {},
-		"wrong content":     {"safe.*torn", steps{add(Record{Op: "files", Wrong: "torn"})}},
+		"wrong content":     {"safe: S1 .*torn", steps{add(Record{Op: "files", Breaks: "S1", Wrong: "torn"})}},
 		"repeated job":      {"safe.*twice", steps{addRow(Row{"jobs", "a-1", 1e6})}},
 		"deposed writer":    {"safe.*term 1 after", steps{addRow(Row{"fenced", "late", 1})}},
 		"lost write":        {"safe.*missing", steps{add(Record{Op: "queries", Name: "lost"})}},
@@ -136,6 +145,32 @@ func TestLaws(t *testing.T) {
 		}},
 		"message in flight at the end": {"", steps{change("messages", 59*s, 59*s, drop)}},
 
+		"rolled-back row":          {"S9 .*left a row", steps{addRow(Row{Kind: "purchase", Name: "undone"})}},
+		"job without purchase":     {"S9 .*job x", steps{ends("purchase"), add(uncertain("purchase")), jobRow}},
+		"receipt without purchase": {"S9 .*receipt x", steps{add(call("receipts"))}},
+		"purchase without job":     {"S2 .*job x", steps{ends("purchase"), add(uncertain("purchase")), purchaseRow}},
+		"uncertain purchase":       {"", steps{ends("purchase"), add(uncertain("purchase")), purchaseRow, jobRow}},
+		"job ends in its rollback": {"S10 ", steps{add(call("enqueue"), rollback)}},
+		"job runs after rollback":  {"", steps{add(call("enqueue"), rollback, call("jobs")), jobRow}},
+		"refused request has run":  {"S11 ", steps{add(refusal("poll"), call("forwarded"))}},
+		"refused job has run":      {"S11 ", steps{add(refusal("enqueue")), jobRow}},
+		"refused put is stored":    {"S11 ", steps{add(refusal("claim"), stored), inventory}},
+		"lost response":            {"", steps{add(uncertain("poll"), call("forwarded"))}},
+		"session misses its write": {"S12 ", steps{add(call("session"))}},
+		"session on an old master": {"", steps{ends("queries"), add(call("session"))}},
+		"put has won":              {"", steps{add(call("claim"), stored), inventory}},
+		"put has lost":             {"", steps{add(refusal("claim")), inventory}},
+		"put after the inventory":  {"", steps{inventory, addLater(call("claim"))}},
+		"both puts win":            {"S13 ", steps{add(call("claim")), inventory}},
+		"repeated append":          {"S14 .*2 times", steps{ends("append"), add(uncertain("append"), stored, stored), inventory}},
+		"uncertain append":         {"", steps{ends("append"), add(uncertain("append"), stored), inventory}},
+		"lost upload":              {"S15 ", steps{add(call("upload")), inventory}},
+		"deleted file stays":       {"S16 ", steps{add(call("deleted"), stored), inventory}},
+		"notice of another":        {"", steps{add(call("notice"))}},
+		"own notice":               {"S18 ", steps{add(Record{Node: "a", Op: "notice", Name: "a"})}},
+		"work stays in flight":     {"G6 .*is 1", steps{add(Record{Op: "in flight", Value: 1})}},
+		"no count of work":         {"G6 .*never counted", steps{change("drain", 0, 60*s, drop)}},
+
 		"back in time": {"", steps{blocks("leader"), change("leader", 10*s, 44*s, drop)}},
 		"back late":    {"back.*16.0 s", steps{blocks("leader"), change("leader", 10*s, 45*s, drop)}},
 		"no takeover":  {"back.*leader", steps{stopsOneNode, change("leader", 10*s, 30*s, drop)}},
@@ -143,8 +178,8 @@ func TestLaws(t *testing.T) {
 
 		"only refusals":   {"back.*hit", steps{change("hit", 10*s, 30*s, refuse)}},
 		"takeover":        {"", steps{stopsOneNode, add(tenure, tenure)}},
-		"restless leader": {"back.*anew", steps{blocks("leader"), add(tenure, tenure, tenure)}},
-		"needless change": {"back.*anew", steps{add(tenure)}},
+		"restless leader": {"back.*new term", steps{blocks("leader"), add(tenure, tenure, tenure)}},
+		"needless change": {"back.*new term", steps{add(tenure)}},
 		"late rescue": {"back.*rescued only", steps{
 			stopsOneNode, ends("jobs"), func(h *History) { h.add(9*s, Record{Node: "a", Op: "attempt"}) }, addLater(Record{Op: "attempt"}),
 		}},
@@ -192,7 +227,7 @@ func TestLaws(t *testing.T) {
 
 		"peak without jobs":      {"back.*started no job", steps{peak}},
 		"lapses in a peak":       {"", steps{peak, starts, blocks("leader"), add(tenure, tenure, tenure)}},
-		"spared leader lapses":   {"back.*began anew", steps{peak, starts, add(tenure)}},
+		"spared leader lapses":   {"back.*started a new term", steps{peak, starts, add(tenure)}},
 		"slow part in a peak":    {"", steps{peak, starts, blocks("values"), change("values", 11*s, 43*s, drop)}},
 		"no return after a peak": {"back.*duty", steps{peak, starts, blocks("duty"), change("duty", 11*s, 46*s, drop)}},
 		"late probes in a peak":  {"", steps{peak, starts, blocks("ready"), change("ready", 20*s, 21*s, timeOut)}},
@@ -216,6 +251,7 @@ func TestLaws(t *testing.T) {
 			require.Equal(t, c.want == "", len(violations) == 0, "%v\n%s", violations, h.Timeline())
 			for _, v := range violations {
 				require.Regexp(t, c.want, v.String())
+				require.Regexp(t, `(?i)^`+v.Law[:1]+`\d+$`, v.Guarantee)
 			}
 		})
 	}

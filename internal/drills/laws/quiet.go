@@ -14,7 +14,7 @@ const jobLease = 15 * time.Second
 
 // judgeQuiet requires that each warning or error has a fault as its reason, from the first start to
 // the last stop, and that no fault floods the log.
-func (h *History) judgeQuiet(violate report) {
+func (h *History) judgeQuiet(under reports) {
 	for _, r := range h.Select("log", "") {
 		explained := h.anyFault(func(f Fault) bool {
 			evicting := f.Stops && f.affects(r.End-jobLease)
@@ -22,7 +22,7 @@ func (h *History) judgeQuiet(violate report) {
 			return recent && !f.Routine
 		})
 		if failed(r) && !explained {
-			violate(r.End, "%s logged %q without a fault: %s", r.Node, r.Name, r.Err)
+			under("Q1")(r.End, "%s logged %q without a fault: %s", r.Node, r.Name, r.Err)
 		}
 	}
 
@@ -30,12 +30,12 @@ func (h *History) judgeQuiet(violate report) {
 	lasting := h.anyFault(func(f Fault) bool { return f.End == Ongoing })
 	for _, r := range h.Stop {
 		if r.Op == "log" && failed(r) && !lasting {
-			violate(r.End, "%s logged %q in a clean stop: %s", r.Node, r.Name, r.Err)
+			under("Q1")(r.End, "%s logged %q in a clean stop: %s", r.Node, r.Name, r.Err)
 		}
 	}
 
 	for _, node := range h.Nodes {
-		h.judgeFlood(node, violate)
+		h.judgeFlood(node, under("Q2"))
 	}
 }
 

@@ -3,26 +3,37 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"strings"
+	"testing/fstest"
 	"time"
+
+	"github.com/jmoiron/sqlx"
+
+	"github.com/nines-go/nines/dbrouter"
 )
 
 // migrate creates the application's tables. Every effect is a row of the ledger, which the drills
 // read at the end. Only the requests of the command "flood" use orders, and products is only read.
 func (p *program) migrate(ctx context.Context) error {
-	id := "bigserial PRIMARY KEY"
-	switch p.Driver {
-	case "mysql":
-		id = "bigint AUTO_INCREMENT PRIMARY KEY"
-	case "sqlite":
-		id = "integer PRIMARY KEY"
+	dialect := p.Driver
+	if dialect == "pgx" {
+		dialect = "postgres"
 	}
-	for _, table := range []string{
-		"ledger (id " + id + ", kind varchar(20), name varchar(80), term bigint)",
-		"orders (id " + id + ")",
-		"products (id " + id + ")",
-	} {
-		if _, err := p.db.ExecContext(ctx, "CREATE TABLE IF NOT EXISTS "+table); err != nil {
+	id := map[string]string{"postgres": "bigserial", "mysql": "bigint AUTO_INCREMENT", "sqlite": "integer"}[dialect]
+	statements := []string{
+		"CREATE TABLE IF NOT EXISTS ledger (id " + id + " PRIMARY KEY, kind varchar(20), name varchar(80), term bigint)",
+		"CREATE TABLE IF NOT EXISTS orders (id " + id + " PRIMARY KEY)",
+		"CREATE TABLE IF NOT EXISTS products (id " + id + " PRIMARY KEY)",
+	}
+
+	if p.router != nil {
+		script := strings.Join(statements, ";\n") + ";\n"
+		return p.router.Migrate(ctx, "app", fstest.MapFS{dialect + "/0001_tables.sql": {Data: []byte(script)}})
+	}
+	for _, statement := range statements {
+		if _, err := p.db.ExecContext(ctx, statement); err != nil {
 			return err
 		}
 	}
@@ -62,6 +73,23 @@ func (p *program) inTx(ctx context.Context, fn func(*sql.Tx) error) error {
 	}
 	defer tx.Rollback()
 	return fn(tx)
+}
+
+// runTx commits a transaction if fn returns nil. A router may call fn several times.
+func (p *program) runTx(ctx context.Context, r *record, fn func(*sql.Tx) error) error {
+	if p.router == nil {
+		return p.inTx(ctx, func(tx *sql.Tx) error {
+			if err := fn(tx); err != nil {
+				return err
+			}
+			return tx.Commit()
+		})
+	}
+
+	defer p.borrow()()
+	err := p.router.RunTx(ctx, nil, func(tx *sqlx.Tx) error { return fn(tx.Tx) })
+	r.NoEffect = err != nil && ctx.Err() == nil && !errors.Is(err, dbrouter.ErrUnknownOutcome)
+	return err
 }
 
 // pauseInTx keeps a transaction open for d, except on SQLite, where it would stop all other writers.

@@ -6,11 +6,11 @@ import (
 	"crypto/rand"
 	"database/sql"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/filestore"
@@ -50,18 +50,21 @@ func (p *program) compareFile(ctx context.Context, r *record, key string) error 
 	}
 
 	if string(content) != key {
-		r.Wrong = fmt.Sprintf("file %s contains %.40q (error: %v)", key, content, err)
+		r.wrong("S1", "file %s contains %.40q (error: %v)", key, content, err)
 	}
 	return nil
 }
 
-// auditFiles reads the given files, which any process may have stored.
-func (p *program) auditFiles(_ context.Context, r run) error {
+// audit reads the shared files, the given ones, which any process may have stored, and the pages.
+func (p *program) audit(ctx context.Context, r run) error {
+	const inventoryTimeout = 10 * time.Second
 	r.begun()
+
+	p.requestWithin(inventoryTimeout, "inventory", p.borrowing(p.takeInventory))
 	for _, key := range r.args {
 		p.request("old file", p.borrowing(func(ctx context.Context, r *record) error { return p.compareFile(ctx, r, key) }))
 	}
-	return nil
+	return p.visitPages(ctx)
 }
 
 func (p *program) slowDownload(ctx context.Context, r run) error {
@@ -105,7 +108,7 @@ func (p *program) download(ctx context.Context, r run, from *filestore.Store, si
 	r.pause()
 	_, err = io.Copy(&got, body)
 	if err == nil && !bytes.Equal(got.Bytes(), content) {
-		r.Wrong = "a download differs from its file"
+		r.wrong("S1", "a download differs from its file")
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -75,14 +76,30 @@ var client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
 // send sends a request to this node's own server.
 func (p *program) send(ctx context.Context, method, path string) (string, error) {
-	response, err := client.Do(must(http.NewRequestWithContext(ctx, method, "http://"+p.Addr+path, nil)))
+	request := must(http.NewRequestWithContext(ctx, method, "http://"+p.Addr+path, nil))
+	request.Header.Set("Authorization", "Bearer "+p.token)
+	response, err := client.Do(request)
 	if err != nil {
 		return "", err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if response.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("%s: %s", response.Status, strings.TrimSpace(string(body)))
+		return "", statusError{response.StatusCode, strings.TrimSpace(string(body))}
 	}
 	return string(body), err
+}
+
+type statusError struct {
+	status int
+	body   string
+}
+
+func (e statusError) Error() string {
+	return fmt.Sprintf("%d %s: %s", e.status, http.StatusText(e.status), e.body)
+}
+
+func hasStatus(err error, statuses ...int) bool {
+	e, ok := errors.AsType[statusError](err)
+	return ok && slices.Contains(statuses, e.status)
 }

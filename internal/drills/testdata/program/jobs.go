@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/nines-go/nines/jobs"
@@ -17,8 +19,9 @@ const (
 
 // A task adds one row to the ledger. A scheduled one has no Name.
 type task struct {
-	Name string
-	Slow bool
+	Name      string
+	Slow      bool
+	RollsBack bool // in its first attempt, after CompleteTx
 }
 
 func (task) Kind() string { return "task" }
@@ -39,6 +42,7 @@ func (p *program) addJobs(context.Context) {
 	p.runner = must(p.app.Jobs(&jobs.Config{Queues: queues}))
 	check(jobs.AddWorker(p.runner, p.work, &jobs.WorkerOptions{Backoff: 100 * time.Millisecond}))
 	check(jobs.AddWorker(p.runner, func(context.Context, *jobs.Job[reminder]) error { return nil }, nil))
+	p.inFlight["jobs of its own queue"] = func() int { return queues[p.Name] - int(p.runner.Stats().Room[p.Name]) }
 
 	everySlot := &jobs.ScheduleOptions{Overlap: jobs.OverlapAllow, CatchUp: jobs.All(1000)}
 	check(p.runner.Schedule("tick", jobs.Every(time.Second), task{}, everySlot))
@@ -53,7 +57,11 @@ func (p *program) addJobs(context.Context) {
 
 func (p *program) enqueue(queue string) {
 	p.request("enqueue", p.borrowing(func(ctx context.Context, r *record) error {
-		_, err := p.runner.Enqueue(ctx, task{Name: r.Name, Slow: queue == "slow"}, &jobs.EnqueueOptions{Queue: queue})
+		t := task{Name: r.Name, Slow: queue == "slow"}
+		t.RollsBack = !t.Slow && rand.N(4) == 0
+
+		_, err := p.runner.Enqueue(ctx, t, &jobs.EnqueueOptions{Queue: queue})
+		r.NoEffect = err != nil && !errors.Is(err, jobs.ErrUnknownOutcome)
 		return err
 	}))
 }
@@ -72,23 +80,49 @@ func (p *program) work(ctx context.Context, job *jobs.Job[task]) error {
 		p.workSlowly(ctx)
 	}
 
-	return p.request(op, func(ctx context.Context, r *record) error {
+	rollsBack := job.Args.RollsBack && job.Attempt == 1
+	err := p.request(op, func(ctx context.Context, r *record) error {
 		r.Name = name
 		r.Value = int64(job.Attempt)
+		r.Refused = rollsBack
 		if time.Now().Before(job.Slot) {
-			r.Wrong = "a slot ran before its time"
+			r.wrong("S2", "a slot ran before its time")
 		}
 
 		return p.inTx(ctx, func(tx *sql.Tx) error {
 			if err := insert(ctx, tx, op, name, 0); err != nil {
 				return err
 			}
-			if err := job.CompleteTx(ctx, tx); err != nil {
+			if err := job.CompleteTx(ctx, tx); err != nil || rollsBack {
 				return err
 			}
 			return tx.Commit()
 		})
 	})
+
+	// After a rollback, the attempt must fail whether or not the worker says so.
+	if err == nil && rollsBack && rand.N(2) == 0 {
+		return errUndone
+	}
+	return err
+}
+
+// waitForJob waits for a job that becomes due after the event has begun.
+func (p *program) waitForJob(ctx context.Context, r run) error {
+	defer p.borrow()()
+
+	due := time.Now().Add(2 * time.Second)
+	id, err := p.runner.Enqueue(ctx, reminder{}, &jobs.EnqueueOptions{Queue: p.Name, RunAt: due})
+	if err != nil {
+		return err
+	}
+	r.begun()
+
+	info, err := p.runner.Wait(ctx, id)
+	if err == nil && info.State != "succeeded" {
+		r.wrong("S2", "job %d has ended as %s", id, info.State)
+	}
+	return err
 }
 
 // workSlowly takes slowJobTime. It takes up to twice that while no other slow job runs on this node.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"io"
 	"net/http"
 	"sync/atomic"
@@ -46,10 +47,14 @@ func (p *program) addLeader(context.Context) {
 	})
 
 	if p.isWeb() {
-		p.mux.Handle("/leader", p.elector.Proxy(p.recordRequests("proxied"), nil))
+		proxy := p.elector.Proxy(p.recordRequests("proxied"), nil)
+		p.mux.Handle("/leader", proxy)
+		p.inFlight["requests that wait for a leader"] = func() int { return proxy.Stats().Waiting }
+		p.inFlight["proxied requests"] = func() int { return proxy.Stats().Streams }
 	}
 	p.onWebNodes("proxy", func(ctx context.Context, r *record) error {
 		_, err := p.send(ctx, "POST", "/leader?name="+r.Name)
+		r.NoEffect = hasStatus(err, http.StatusServiceUnavailable)
 		return err
 	})
 }
@@ -90,7 +95,10 @@ func (p *program) commitWithTerm(term uint64) {
 			if err := insert(ctx, tx, "fenced", r.Name, term); err != nil {
 				return err
 			}
-			return p.elector.Commit(ctx, tx, term)
+
+			err := p.elector.Commit(ctx, tx, term)
+			r.NoEffect = errors.Is(err, election.ErrDeposed)
+			return err
 		})
 	})
 }

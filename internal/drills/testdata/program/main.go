@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/ha"
@@ -48,6 +50,7 @@ type program struct {
 	mux   *http.ServeMux
 	loops []func(context.Context) // run while the program serves
 
+	router          *dbrouter.Router       // nil with another kind of pool
 	db              *sql.DB                // takes the application's statements
 	pool            *sql.DB                // is db, or the master's pool of a router
 	stats           func() sql.DBStats     // of the connections behind pool
@@ -62,6 +65,12 @@ type program struct {
 	outbox          *outbox.Outbox
 	runner          *jobs.Runner
 	slowJobs        atomic.Int64 // that run on this node
+	logs            *console.Logs
+	token           string // of the console
+
+	inFlight map[string]func() int // the library's counts; see drain
+	polling  context.Context       // of the long polls
+	endPolls func()
 
 	output  sync.Mutex
 	service service
@@ -74,6 +83,7 @@ var (
 		(*program).addQueries, (*program).addValues, (*program).addLimits, (*program).addCache,
 		(*program).addFiles, (*program).addJobs, (*program).addMessages, (*program).addLeader,
 		(*program).addMutex, (*program).addDuty, (*program).addReads, (*program).addShares,
+		(*program).addSharedFiles, (*program).addStatuses, (*program).addTurns, (*program).addPages,
 		(*program).addPeaks, (*program).addHealth,
 	}
 )
@@ -82,10 +92,12 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 
-	p := &program{mux: http.NewServeMux()}
+	p := &program{mux: http.NewServeMux(), inFlight: map[string]func() int{}}
+	p.polling, p.endPolls = context.WithCancel(ctx)
 	check(json.Unmarshal([]byte(os.Args[1]), &p.config))
 	p.source.Store(&p.DSN)
-	slog.SetDefault(slog.New(logRecorder{slog.NewTextHandler(os.Stderr, nil), p}))
+	p.logs = console.NewLogs(logRecorder{slog.NewTextHandler(os.Stderr, nil), p}, nil)
+	slog.SetDefault(slog.New(p.logs))
 	commands := readCommands()
 
 	opts := &ha.Options{ClusterAddr: p.ClusterAddr, Cluster: func(c *cluster.Config) { c.NodeName = p.Name }}

@@ -13,13 +13,24 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
+// limitHub sets the limits that older releases lack.
+var limitHub = func(*wsfanout.Config) {}
+
 // addMessages publishes to a topic of this node's, and through the outbox to a shared one. The
 // drills subscribe to all of them over WebSockets.
 func (p *program) addMessages(ctx context.Context) {
-	p.hub = must(p.app.Hub(&wsfanout.Config{
-		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{User: "reader"}, nil },
-		Authorize:    func(context.Context, wsfanout.Identity, string) error { return nil },
-	}))
+	cfg := &wsfanout.Config{
+		Authenticate: func(r *http.Request) (wsfanout.Identity, error) {
+			return wsfanout.Identity{User: r.Header.Get("User")}, nil
+		},
+		Authorize: func(context.Context, wsfanout.Identity, string) error { return nil },
+		OnMessage: p.announceTyping,
+		MaxConns:  smallLimit,
+		MaxTopics: smallLimit,
+	}
+	limitHub(cfg)
+	p.hub = must(p.app.Hub(cfg))
+	p.inFlight["publishes"] = func() int { return p.hub.Stats().Publishing }
 	p.mux.Handle("/ws", p.hub)
 
 	publish := func(ctx context.Context, r *record) error {
@@ -38,7 +49,7 @@ func (p *program) addMessages(ctx context.Context) {
 				return err
 			}
 		}
-		return p.inTx(ctx, func(tx *sql.Tx) error {
+		return p.runTx(ctx, r, func(tx *sql.Tx) error {
 			if err := insert(ctx, tx, "commit", r.Name, 0); err != nil {
 				return err
 			}
@@ -47,9 +58,17 @@ func (p *program) addMessages(ctx context.Context) {
 			}
 
 			p.pauseInTx(ctx, rand.N(2*thinkTime)) // A later row may commit first.
-			return tx.Commit()
+			return nil
 		})
 	})
+}
+
+// announceTyping sends a user's name to all others in a topic.
+func (p *program) announceTyping(ctx context.Context, conn *wsfanout.Conn, topic string, _ []byte) error {
+	user := conn.Identity().User
+	opts := &wsfanout.PublishOptions{Ephemeral: true, ExceptUsers: []string{user}}
+	_, _ = p.hub.Publish(ctx, topic, []byte(strconv.Quote(user)), opts) // The notice may be lost.
+	return nil
 }
 
 // commitInBulk commits more than a hub retains or fills at once, and reads it slowly.
@@ -89,7 +108,7 @@ func (p *program) commitInBulk(ctx context.Context, r run) error {
 		case string(event.Data) == data(next):
 			next++
 		default:
-			r.Wrong = fmt.Sprintf("in place of message %d, a slow reader got data %.8q and gap %q", next, event.Data, event.Gap)
+			r.wrong("S4", "in place of message %d, a slow reader got data %.8q and gap %q", next, event.Data, event.Gap)
 			return nil
 		}
 	}

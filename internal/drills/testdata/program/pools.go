@@ -22,6 +22,7 @@ var pools = map[string]func(p *program, ctx context.Context, source string, size
 func (p *program) open(ctx context.Context, opts *ha.Options) {
 	if p.Pool == "router" {
 		router := p.openRouter(ctx, p.DSN, p.MaxConns, p.Replicas)
+		p.router = router
 		p.db = router.DB()
 		p.pool = router.Master().DB()
 		p.stats = masterStats(router)
@@ -55,7 +56,7 @@ func (p *program) limit(pool *sql.DB, size int) *sql.DB {
 func (p *program) openRouter(ctx context.Context, source string, size int, replicas []string) *dbrouter.Router {
 	cfg := dbrouter.Config{
 		DriverName: p.Driver, DataSource: source, DataSourceReplicas: replicas, Pooler: p.Pooler,
-		MaxOpenConns: size, ConnMaxLifetime: p.Lifetime,
+		MaxOpenConns: size, ConnMaxLifetime: p.Lifetime, TokenKey: []byte("the 32 bytes that all nodes have"),
 	}
 	if p.MovingSource {
 		cfg.Connector = func(string) (driver.Connector, error) { return p.connector(), nil }

@@ -14,6 +14,10 @@ const (
 	burstRounds = 2 // intervals from one burst to the next
 	// thinkTime is how long a request stays in the state in which a fault would harm it most.
 	thinkTime = 300 * time.Millisecond
+	// smallLimit replaces limits in the thousands, which no leak would reach within one cell.
+	smallLimit = 8
+	// turnPeriod is the time in which each call of addTurns is made once.
+	turnPeriod = 4 * time.Second
 )
 
 // A call is one request. It may fill in the details of its record, whose Name is unique at first.
@@ -70,6 +74,32 @@ func (p *program) inBursts(op string, fn call) {
 			burst.Go(func() { p.request(op, fn) })
 		}
 		burst.Wait()
+	})
+}
+
+// addTurns has all web nodes make the same call at the same moment. These calls take turns, so that
+// together they need only one connection.
+func (p *program) addTurns(context.Context) {
+	if !p.isWeb() {
+		return
+	}
+
+	turns := []struct {
+		op string
+		fn call
+	}{
+		{"claim", p.borrowing(p.claim)}, {"purchase", p.purchase}, {"append", p.borrowing(p.appendLine)},
+	}
+
+	interval := turnPeriod / time.Duration(len(turns))
+	offset := interval / 3 // avoids the bursts, which fill the pool
+	if p.Bursts {
+		interval = p.Interval
+		offset = 0
+	}
+	p.repeat(interval, offset, func(context.Context) {
+		turn := turns[int(p.now()/interval)%len(turns)]
+		p.request(turn.op, turn.fn)
 	})
 }
 

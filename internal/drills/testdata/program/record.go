@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -17,6 +18,25 @@ type record struct {
 	Value         int64  `json:",omitempty"`
 	Err, Wrong    string `json:",omitempty"`
 	Late, Refused bool   `json:",omitempty"`
+	Breaks        string `json:",omitempty"`
+	NoEffect      bool   `json:",omitempty"`
+}
+
+// wrong notes that a result differs from what the caller has stored, and the guarantee at stake.
+func (r *record) wrong(guarantee, format string, args ...any) {
+	r.Breaks = guarantee
+	r.Wrong = fmt.Sprintf(format, args...)
+}
+
+// refusedBy returns err, unless that is the refusal by which a call loses against another.
+func (r *record) refusedBy(refusal, err error) error {
+	if !errors.Is(err, refusal) {
+		return err
+	}
+
+	r.Refused = true
+	r.NoEffect = true
+	return nil
 }
 
 // record calls fn, and writes a record with its result.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -30,6 +31,9 @@ func (p *program) borrowing(fn call) call {
 func (p *program) addReads(context.Context) {
 	const query = "SELECT count(*) FROM products"
 	p.onWebNodes("reads", p.borrowing(func(ctx context.Context, _ *record) error {
+		if p.router != nil && rand.N(4) == 0 {
+			return p.router.Master().SelectContext(ctx, new([]int), query)
+		}
 		return p.db.QueryRowContext(ctx, query).Scan(new(int))
 	}))
 

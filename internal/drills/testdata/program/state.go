@@ -6,32 +6,16 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/ratelimit"
 )
 
-// addQueries writes a row and reads it back, which a router may do on a replica.
-func (p *program) addQueries(context.Context) {
-	p.onWebNodes("queries", func(ctx context.Context, r *record) error {
-		defer p.borrow()()
-
-		if err := insert(ctx, p.db, "queries", r.Name, 0); err != nil {
-			return err
-		}
-		var rows int
-		err := p.db.QueryRowContext(ctx, "SELECT count(*) FROM ledger WHERE name = '"+r.Name+"'").Scan(&rows)
-		if err == nil && rows == 0 {
-			r.Wrong = "a read has missed the preceding write"
-		}
-		return err
-	})
-}
-
 // addValues increments a shared counter. The record has the value that was read.
 func (p *program) addValues(ctx context.Context) {
-	values := p.app.Values()
+	values := p.app.Values().Namespace("counters")
 	must(values.Add(ctx, "counter", []byte("0"), time.Hour))
 
 	increment := p.borrowing(func(ctx context.Context, r *record) error {
@@ -119,7 +103,7 @@ func (p *program) addCache(context.Context) {
 
 		time.AfterFunc(thinkTime, func() {
 			if loaded, err := times.Get(context.Background(), loading); err == nil && loaded < invalidated {
-				p.write(record{Op: "overtaken load", Start: invalidated, Wrong: "the cache has kept an invalidated entry"})
+				p.write(record{Op: "overtaken load", Start: invalidated, Breaks: "S6", Wrong: "the cache has kept an invalidated entry"})
 			}
 		})
 		return nil
@@ -146,4 +130,32 @@ func (p *program) addCache(context.Context) {
 			return err
 		})
 	})
+}
+
+// addStatuses is like addCache, for a map of the program's own.
+func (p *program) addStatuses(context.Context) {
+	var times sync.Map
+	statuses := must(p.app.Invalidator(cache.InvalidatorConfig{
+		Name: "statuses", Evict: func(key string) { times.Delete(key) }, Flush: times.Clear,
+	}))
+
+	p.eachSecond(func(context.Context) {
+		p.record("status", func(r *record) error {
+			usable := statuses.Usable()
+			if loaded, ok := times.Load("status"); usable && ok {
+				r.Value = loaded.(int64)
+				return nil
+			}
+
+			keep := statuses.BeginLoad("status")
+			r.Value = int64(p.now())
+			keep(func() { times.Store("status", r.Value) })
+			return nil
+		})
+	})
+
+	evict := func(ctx context.Context, _ *record) error { return statuses.Invalidate(ctx, "status") }
+	if p.isWeb() {
+		p.repeat(2*p.Interval, p.Interval, func(context.Context) { p.request("evict", evict) })
+	}
 }

@@ -98,7 +98,11 @@ const maxDeadConns = 200
 // markUnknownOutcome adds ErrUnknownOutcome to the error of a statement that may have been sent,
 // unless the server has refused it.
 func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) error {
-	if err == nil || s.d == dialect.SQLite || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+	if err == nil || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+		return err
+	}
+	// SQLite has no connection to lose, but its drivers can report an ended context after a commit.
+	if s.d == dialect.SQLite && ctx.Err() == nil {
 		return err
 	}
 	if s.refused(ctx, err) {

@@ -62,10 +62,10 @@ func (r *rig) subscribe(name string, readTime time.Duration, nodes ...*node) err
 	return err
 }
 
-// keepTyping sends messages to the hub, which the program turns into ephemeral ones.
+// keepTyping sends messages to the hub until the recovery. The program makes them ephemeral ones.
 func (r *rig) keepTyping(c *client.Client) {
 	const interval = 5 * time.Second
-	for ctx := r.t.Context(); ctx.Err() == nil; r.wait(interval) {
+	for ctx := r.t.Context(); ctx.Err() == nil && r.snapshot().Settled == 0; r.wait(interval) {
 		_ = c.Publish(ctx, "outbox", []byte("{}")) // A notice may be lost.
 	}
 }

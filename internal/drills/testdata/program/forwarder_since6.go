@@ -76,7 +76,7 @@ func (p *program) addPolls() {
 
 	p.eachInterval(func(context.Context) {
 		for _, peer := range p.peers() {
-			if _, busy := polled.LoadOrStore(peer, true); !busy && p.polling.Err() == nil {
+			if _, busy := polled.LoadOrStore(peer, true); !busy && !p.draining() {
 				go poll(peer)
 			}
 		}

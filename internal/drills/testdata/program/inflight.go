@@ -7,7 +7,7 @@ import (
 )
 
 // drain ends the long polls, and waits until each of the library's counts of work in flight has been
-// zero once. All other calls continue, because they leave pauses. It records the counts that remain.
+// zero once. Most calls continue, because they leave pauses. It records the counts that remain.
 func (p *program) drain(ctx context.Context, _ run) error {
 	const timeout = 15 * time.Second
 	p.endPolls()
@@ -22,3 +22,7 @@ func (p *program) drain(ctx context.Context, _ run) error {
 	}
 	return nil
 }
+
+// draining reports whether drain has begun. The occasional calls that cross the links then stop,
+// because the library keeps a borrowed connection for as long as its statements overlap.
+func (p *program) draining() bool { return p.polling.Err() != nil }

@@ -99,7 +99,9 @@ func (p *program) addTurns(context.Context) {
 	}
 	p.repeat(interval, offset, func(context.Context) {
 		turn := turns[int(p.now()/interval)%len(turns)]
-		p.request(turn.op, turn.fn)
+		if !p.draining() {
+			p.request(turn.op, turn.fn)
+		}
 	})
 }
 

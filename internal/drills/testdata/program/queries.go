@@ -29,7 +29,7 @@ func (p *program) addQueries(context.Context) {
 
 		token, err := p.inSession(ctx, "", func(ctx context.Context) error { return p.writeAndRead(ctx, r) })
 		hasSession := token != "" || p.router == nil // A plain pool has only the master.
-		if err == nil && hasSession {
+		if err == nil && hasSession && !p.draining() {
 			go p.continueOnPeer(r.Name, token)
 		}
 		return err

@@ -156,6 +156,10 @@ func (p *program) addStatuses(context.Context) {
 
 	evict := func(ctx context.Context, _ *record) error { return statuses.Invalidate(ctx, "status") }
 	if p.isWeb() {
-		p.repeat(2*p.Interval, p.Interval, func(context.Context) { p.request("evict", evict) })
+		p.repeat(2*p.Interval, p.Interval, func(context.Context) {
+			if !p.draining() {
+				p.request("evict", evict)
+			}
+		})
 	}
 }

@@ -24,6 +24,7 @@ type announcer struct {
 	*env
 	notifier  *notifier
 	attempts  *attemptSet
+	ticker    *claimTicker
 	jobs      chan newJob // unbuffered, so that only a goroutine of run that is free receives
 	unclaimed sync.Map    // has the IDs of the jobs that are followed, until this node claims them
 }
@@ -40,12 +41,36 @@ func (a *announcer) follow(id int64, j store.NewJob, inTx bool) bool {
 		a.store.Restricted() {
 		return false
 	}
+	if a.ticker.interval > 0 {
+		a.ticker.add(a.serves(j.Kind, j.Queue), inTx)
+		return true
+	}
+
 	select {
 	case a.jobs <- newJob{id, j.Kind, j.Queue, inTx}:
 		return true
 	default:
-		return false
 	}
+	if inTx {
+		a.notifier.wakeAfterCommit(topicWake, id)
+	}
+	return inTx
+}
+
+func (a *announcer) serves(kind, queue string) bool {
+	queues, kinds := a.attempts.workers.serves()
+	return slices.Contains(kinds, kind) && slices.Contains(queues, queue)
+}
+
+// claimed ends the announcement of a job that this node has claimed.
+func (a *announcer) claimed(id int64) {
+	a.unclaimed.Delete(id)
+	a.notifier.cancelWakeups(id)
+}
+
+func (a *announcer) isUnclaimed(id int64) bool {
+	_, ok := a.unclaimed.Load(id)
+	return ok
 }
 
 // run announces jobs, one at a time, until ctx ends.
@@ -66,15 +91,14 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 	if j.inTx && !a.awaitCommit(ctx, j.id) {
 		return
 	}
-	queues, kinds := a.attempts.workers.serves()
-	if slices.Contains(kinds, j.kind) && slices.Contains(queues, j.queue) {
+	if a.isUnclaimed(j.id) && a.serves(j.kind, j.queue) {
 		free := a.attempts.freeWorkers(j.queue)
 		a.notifier.wakeLocal(topicWake)
 		if free > 0 {
 			_ = backoff.Sleep(ctx, headStart)
 		}
 	}
-	if _, waits := a.unclaimed.Load(j.id); waits {
+	if a.isUnclaimed(j.id) {
 		a.notifier.broadcast(topicWake)
 	}
 }
@@ -88,9 +112,12 @@ func (a *announcer) awaitCommit(ctx context.Context, id int64) bool {
 	defer cancel()
 	for _, at := range commitTimes {
 		_ = backoff.Sleep(ctx, at-time.Since(began))
+		if !a.isUnclaimed(id) {
+			return true
+		}
 		if found, err := a.store.Promotions().Exists(ctx, id); found || err != nil {
 			if err != nil {
-				a.notifier.wakeAfterCommit()
+				a.notifier.wakeAfterCommit(topicWake, id)
 			}
 			return found
 		}

@@ -66,3 +66,43 @@ func TestStoppingRunnerWakesTheOthers(t *testing.T) {
 		require.Positive(t, wakeups.Load(), "its last jobs may not have been announced")
 	})
 }
+
+// searchCountingDB counts the claims and the promoter's queries on PostgreSQL.
+type searchCountingDB struct {
+	*sqlx.DB
+	searches atomic.Int64
+}
+
+func (db *searchCountingDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	if strings.Contains(query, "attempt=attempt+1") || strings.Contains(query, "min(after_id)") {
+		db.searches.Add(1)
+	}
+	return db.DB.QueryContext(ctx, query, args...)
+}
+
+func TestWakeupsEndWithTheClaim(t *testing.T) {
+	t.Parallel()
+	inBubble(func(t *testing.T, b *testbed) {
+		db := &searchCountingDB{DB: b.db()}
+		r := b.runner(func(cfg *jobs.Config) { cfg.DB, cfg.Poll = db, time.Hour })
+		addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
+		b.run(r)
+		time.Sleep(1200 * time.Millisecond)
+
+		for i, commitAfter := range []time.Duration{0, 10 * time.Millisecond, 100 * time.Millisecond} {
+			db.searches.Store(0)
+			b.putInTx(r, note{}, nil, commitAfter)
+			time.Sleep(200 * time.Millisecond)
+			require.Len(t, r.Stats().Running, i+1)
+			require.EqualValues(t, i+1, db.searches.Load())
+		}
+
+		// The last job of a burst has no wake-ups of its own, and this one also needs the promoter.
+		for range 6 {
+			b.putInTx(r, note{}, nil, 0)
+		}
+		b.putInTx(r, note{}, &jobs.EnqueueOptions{OrderKey: "k"}, 100*time.Millisecond)
+		time.Sleep(60 * time.Millisecond)
+		require.Len(t, r.Stats().Running, 10)
+	})(t, newTestbed(t, "postgres"))
+}

@@ -55,7 +55,7 @@ func (r *Runner) CloseBatchTx(ctx context.Context, tx Tx, batch int64) error {
 	if err := r.store.With(tx).Batches().CloseBatch(ctx, batch); err != nil {
 		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
 	}
-	r.notifier.wakeAfterCommit()
+	r.notifier.wakeAfterCommit(topicDue, 0)
 	return nil
 }
 

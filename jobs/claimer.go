@@ -37,7 +37,7 @@ type claimer struct {
 	// running is set by Run. Step must leave no ready job, so it remembers nothing about the table.
 	running   bool
 	changes   *atomic.Int64 // see notifier
-	unclaimed *sync.Map     // see announcer
+	announcer *announcer
 
 	throttled      map[string]throttle  // queues that have used up their rate limits
 	rotations      map[string]*rotation // by queue
@@ -133,7 +133,7 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 	contexts := make([]context.Context, len(jobs))
 	attempts := make([]*execution, len(jobs))
 	for i := range jobs {
-		c.unclaimed.Delete(jobs[i].ID)
+		c.announcer.claimed(jobs[i].ID)
 		contexts[i], attempts[i] = c.executor.begin(c.runCtx, &jobs[i], losses)
 	}
 	for i, e := range attempts {
@@ -176,8 +176,11 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	}
 
 	// Assume a backlog until the claims have returned, so that a worker that becomes free meanwhile
-	// wakes the loop.
-	c.executor.backlog.Store(true)
+	// wakes the loop. With Config.ClaimInterval, several jobs in a claim are usual, and so only a
+	// claim that fills the workers begins a backlog.
+	ticker := c.announcer.ticker
+	eager := ticker.interval == 0 || c.executor.backlog.Load()
+	c.executor.backlog.Store(eager)
 	wait := c.poll
 	total := 0
 	queues, _ := c.workers.serves()
@@ -236,10 +239,21 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 
 		// A claim of several kinds can return fewer jobs than are ready if it races with another
 		// node, so any claim of more than one job suggests a backlog.
-		backlog = backlog || n > 1 || n == min(free, claimBatch) || c.clusterLimits[queue] > 0
+		if n > 1 && eager {
+			backlog = true
+		} else if n > 1 {
+			wait = min(wait, 2*ticker.interval) // The next tick comes first, if there is one.
+		}
+		backlog = backlog || n == min(free, claimBatch) || c.clusterLimits[queue] > 0
 	}
 
 	c.executor.backlog.Store(backlog)
+	if backlog && !eager {
+		wait = 0 // A worker may have become free without waking the loop.
+	}
+	if !backlog && len(c.yielding.peers) == 0 {
+		ticker.emptiedAt.Store(&began)
+	}
 	if !slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
 		c.calls.behind = c.servesCalls()
 	}

@@ -93,6 +93,11 @@ type Config struct {
 	// Poll is how often the Runner looks for work that no message has announced. 0 is 1 s, and the
 	// minimum is 10 ms.
 	Poll time.Duration
+	// ClaimInterval saves statements and commits by letting the jobs that this process enqueues one
+	// by one share a claim per interval. Such a job starts up to one interval later, or two if this
+	// node has no free worker. Backlogs are not slowed, nor are jobs with a start time, an order
+	// key, a limit key, a tenant or dependencies. Use 10 ms to 1 s. 0 claims each job at once.
+	ClaimInterval time.Duration
 	// Keep is how long finished jobs are kept. 0 is 7 days, and the minimum is 1 min.
 	Keep time.Duration
 	// KeepByState replaces Keep for the jobs that have ended in the given states, such as
@@ -185,6 +190,10 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	}
 	if c.Poll != 0 && c.Poll < minPoll {
 		bad("Poll", c.Poll, fmt.Sprintf("use at least %v, or 0 for %v", minPoll, defaultPoll))
+	}
+	usableInterval := c.ClaimInterval >= minPoll && c.ClaimInterval <= defaultPoll
+	if c.ClaimInterval != 0 && !usableInterval {
+		bad("ClaimInterval", c.ClaimInterval, fmt.Sprintf("use %v to %v, or 0 to claim each job at once", minPoll, defaultPoll))
 	}
 	if c.Keep != 0 && c.Keep < minKeep {
 		bad("Keep", c.Keep, fmt.Sprintf("use at least %v, or 0 for %v", minKeep, defaultKeep))

@@ -224,7 +224,7 @@ func (r *Runner) enqueued(ctx context.Context, s *store.Store, rows []store.NewJ
 	}
 
 	if s != r.store {
-		r.notifier.wakeAfterCommit()
+		r.notifier.wakeAfterCommit(topicDue, 0)
 		return
 	}
 

@@ -32,7 +32,7 @@ type notifier struct {
 
 	mu      sync.Mutex
 	topics  map[string]bool // to be broadcast by run
-	delayed []time.Time     // the wake-ups that wakeAfterCommit has planned
+	delayed []plannedWakeup // the wake-ups that wakeAfterCommit has planned
 
 	scheduleChanges atomic.Int64 // counts topicTick, from this process and from others
 }
@@ -129,18 +129,44 @@ func (n *notifier) broadcast(topic string) {
 // commitTimes are the times after an insert at which its transaction may have committed.
 var commitTimes = [...]time.Duration{3 * time.Millisecond, 20 * time.Millisecond, 150 * time.Millisecond}
 
-// wakeAfterCommit announces a job that was enqueued in the caller's transaction. The commit cannot
+// A plannedWakeup announces jobs whose transactions may have committed by its time.
+type plannedWakeup struct {
+	at    time.Time
+	topic string
+	job   int64 // the only job that needs it, or 0
+}
+
+// maxPlanned is the number of planned wake-ups from which further jobs share them.
+const maxPlanned = 16
+
+// wakeAfterCommit announces jobs that were enqueued in the caller's transaction. The commit cannot
 // be observed, so it plans three wake-ups over the next 150 ms. A later commit is found by polling.
-func (n *notifier) wakeAfterCommit() {
-	now := time.Now()
+// The topic is topicWake or topicDue. If job is not 0, its claim ends the wake-ups.
+func (n *notifier) wakeAfterCommit(topic string, job int64) {
+	defer n.wakeup.send()
 	n.mu.Lock()
-	if len(n.delayed) < 16 {
+	defer n.mu.Unlock()
+
+	if len(n.delayed) < maxPlanned {
 		for _, at := range commitTimes {
-			n.delayed = append(n.delayed, now.Add(at))
+			n.delayed = append(n.delayed, plannedWakeup{time.Now().Add(at), topic, job})
+		}
+		return
+	}
+
+	for i := range n.delayed {
+		n.delayed[i].job = 0
+		if topic == topicDue { // It includes topicWake.
+			n.delayed[i].topic = topic
 		}
 	}
-	n.mu.Unlock()
-	n.wakeup.send()
+}
+
+// cancelWakeups drops the wake-ups that only a claimed job has needed.
+func (n *notifier) cancelWakeups(job int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.delayed = slices.DeleteFunc(n.delayed, func(w plannedWakeup) bool { return w.job == job })
 }
 
 // run sends the queued messages, at most one round per millisecond, and fires the delayed wake-ups.
@@ -148,17 +174,23 @@ func (n *notifier) wakeAfterCommit() {
 func (n *notifier) run(ctx context.Context) {
 	for {
 		n.mu.Lock()
-		now, planned, next := time.Now(), len(n.delayed), time.Hour
-		n.delayed = slices.DeleteFunc(n.delayed, func(at time.Time) bool { return !at.After(now) })
-		for _, at := range n.delayed {
-			next = min(next, at.Sub(now))
+		now := time.Now()
+		next := time.Hour
+		var due []string
+		for _, w := range n.delayed {
+			if w.at.After(now) {
+				next = min(next, w.at.Sub(now))
+			} else if !slices.Contains(due, w.topic) {
+				due = append(due, w.topic)
+			}
 		}
-		late := len(n.delayed) < planned
+		n.delayed = slices.DeleteFunc(n.delayed, func(w plannedWakeup) bool { return !w.at.After(now) })
 		topics := n.topics
 		n.topics = nil
 		n.mu.Unlock()
-		if late {
-			n.wake(topicDue)
+
+		for _, topic := range due {
+			n.wake(topic)
 		}
 		if n.cluster != nil {
 			for topic := range topics {

@@ -164,6 +164,9 @@ func (r *Runner) Run(ctx context.Context) error {
 		r.warnOfDedicatedWorkers(len(c.calls.kinds))
 		producers.Go(func() { c.run(acceptCtx) })
 	}
+	if r.cfg.ClaimInterval > 0 {
+		support.Go(func() { r.announcer.ticker.run(supportCtx) })
+	}
 	if r.cluster != nil {
 		support.Go(func() { r.notifier.watchMembers(supportCtx) })
 		for range announcers {

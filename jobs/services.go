@@ -31,6 +31,7 @@ import (
 //	tables           applies the migrations
 //	notifier         wakes the services here and on other nodes
 //	announcer        wakes only as many nodes as a single new job needs
+//	claimTicker      wakes them once per Config.ClaimInterval instead
 //
 // All SQL is in package store, whose state.go describes the states of a job's row.
 
@@ -50,7 +51,8 @@ func (r *Runner) wire() {
 		wakePromoter: promote, wakeScheduler: tick, wakeRescuer: watch, wakeLiveness: beat,
 		wakeFailures: failures,
 	}
-	r.announcer = &announcer{env: r.env, notifier: r.notifier, attempts: r.attempts, jobs: make(chan newJob)}
+	ticker := &claimTicker{interval: r.cfg.ClaimInterval, notifier: r.notifier, wakeup: newSignal()}
+	r.announcer = &announcer{env: r.env, ticker: ticker, notifier: r.notifier, attempts: r.attempts, jobs: make(chan newJob)}
 	r.schedules = &scheduleService{
 		env: r.env, leader: r.cfg.Leader, notifier: r.notifier,
 		wakeTick: tick, wakeRegister: newSignal(), wakeLiveness: beat,
@@ -100,7 +102,7 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 		promoter: r.promoter, stats: r.stats, clusterLimits: r.cfg.ClusterLimits,
 		wakeup: r.executor.wakeClaimer, runCtx: runCtx, start: start, workers: r.workers,
 		throttled: map[string]throttle{}, rotations: r.rotations, tenantQueues: &r.tenantQueues,
-		changes: &r.notifier.changes, unclaimed: &r.announcer.unclaimed,
+		changes: &r.notifier.changes, announcer: r.announcer,
 	}
 	for _, kind := range kinds {
 		most := min(r.workers.of(kind).opts.MaxAttempts, math.MaxInt32)

@@ -1,0 +1,97 @@
+package jobs
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+// claimTicker implements Config.ClaimInterval. While new jobs may commit, it wakes this node once
+// per interval. It wakes the others only for jobs that this one cannot run or has not taken.
+type claimTicker struct {
+	interval time.Duration
+	notifier *notifier
+	wakeup   signal
+
+	// emptiedAt is the start of the claimer's last round that left no job to other nodes.
+	emptiedAt atomic.Pointer[time.Time]
+
+	mu sync.Mutex
+	// These are the times by which the jobs that this node can and cannot run should have committed.
+	// Each is zero once a tick has followed it.
+	own, foreign time.Time
+}
+
+// add plans the ticks for a new job. served says whether this node can run it.
+func (t *claimTicker) add(served, inTx bool) {
+	defer t.wakeup.send()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	committed := time.Now()
+	if inTx {
+		committed = committed.Add(commitTimes[len(commitTimes)-1])
+	}
+	last := &t.foreign
+	if served {
+		last = &t.own
+	}
+	if committed.After(*last) {
+		*last = committed
+	}
+}
+
+// take reports for which jobs a tick is needed now.
+func (t *claimTicker) take(now time.Time) (own, foreign bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	own = !t.own.IsZero()
+	foreign = !t.foreign.IsZero()
+	for _, last := range []*time.Time{&t.own, &t.foreign} {
+		if !last.After(now) {
+			*last = time.Time{}
+		}
+	}
+	return own, foreign
+}
+
+// run ticks after each new job, until ctx ends.
+func (t *claimTicker) run(ctx context.Context) {
+	for {
+		select {
+		case <-t.wakeup:
+			t.tickWhileNeeded(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *claimTicker) tickWhileNeeded(ctx context.Context) {
+	var woken time.Time // when the last tick woke this node; zero if it did not
+	for backoff.Sleep(ctx, t.interval) == nil {
+		now := time.Now()
+		own, foreign := t.take(now)
+		behind := !woken.IsZero() && !t.emptiedSince(woken)
+		if foreign || behind {
+			t.notifier.broadcast(topicWake)
+		}
+
+		woken = time.Time{}
+		if own {
+			woken = now
+			t.notifier.wakeLocal(topicWake)
+		} else if !foreign {
+			return
+		}
+	}
+}
+
+func (t *claimTicker) emptiedSince(since time.Time) bool {
+	at := t.emptiedAt.Load()
+	return at != nil && !at.Before(since)
+}

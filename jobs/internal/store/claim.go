@@ -227,7 +227,7 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 		}
 		pick := `SELECT j.ctid FROM unnest(` + array(`text`, lanes.end()) + `, ` + array(`int`, `{`+numbers(limits)+`}`) +
 			`) s(lane, n), LATERAL (SELECT ctid` + s.pickIn(c, `s.lane`, `s.n`) + `) j`
-		return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + s.claimedColumns(), args
+		return s.claimUpdate(c, s.atRows(pick)) + ` RETURNING ` + s.claimedColumns(), args
 	}
 
 	var limit string
@@ -249,7 +249,7 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 		pick = `SELECT j.ctid FROM (` + sharesOf(heads, limit) + `) s, LATERAL (SELECT ctid` +
 			s.headOfKind(c, `s.kind`, `s.n`) + ` {lock}) j`
 	}
-	return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + s.claimedColumns(), args
+	return s.claimUpdate(c, s.atRows(pick)) + ` RETURNING ` + s.claimedColumns(), args
 }
 
 // pick selects and locks the jobs of a claim with one index scan.

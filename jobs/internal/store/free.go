@@ -26,7 +26,7 @@ func (s *Store) updateFreeSQL(set, where string, n int) string {
 	from := ` FROM {by_id} WHERE ` + where
 	switch s.d {
 	case dialect.Postgres:
-		where = `ctid=ANY(ARRAY(SELECT ctid` + from + ` {lock_to_update}))`
+		where = s.atRows(`SELECT ctid` + from + ` {lock_to_update}`)
 	case dialect.MySQL: // the LIMIT keeps the optimizer from merging the subquery
 		return `UPDATE (SELECT id AS free_id` + from + ` LIMIT ` + number(n) + ` {lock}) f
 			STRAIGHT_JOIN {by_id} ON id=free_id SET ` + set

@@ -131,7 +131,7 @@ func (s Attempts) finishAlike(ctx context.Context, results []Result) (written []
 	set, args := s.assignments(results)
 	where := `id IN (` + numbers(ids) + `)`
 	if s.d == dialect.Postgres {
-		where = idInArray(`?`)
+		where = s.idInArray(`?`)
 		args = append(args, `{`+numbers(ids)+`}`)
 	}
 

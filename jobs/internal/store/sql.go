@@ -145,12 +145,29 @@ func (s *Store) hasID(ids []int64) (string, []any) {
 		return `id IN (` + numbers(ids) + `)`, nil
 	}
 	array, args := s.variable(`{`+numbers(ids)+`}`, nil)
-	return idInArray(array), args
+	return s.idInArray(array), args
 }
 
 // idInArray is hasID for a PostgreSQL expression.
-func idInArray(array string) string {
-	return `id=ANY(CAST((SELECT CAST(` + array + ` AS bigint[])) AS bigint[]))`
+func (s *Store) idInArray(array string) string {
+	return s.lookUp(`id`, `bigint`, `CAST((SELECT CAST(`+array+` AS bigint[])) AS bigint[])`)
+}
+
+// atRows returns a PostgreSQL condition for the rows whose ctid a query selects.
+func (s *Store) atRows(query string) string { return s.lookUp(`ctid`, `tid`, `ARRAY(`+query+`)`) }
+
+// lookUp returns a PostgreSQL condition that column is in an array, which must not be NULL.
+//
+// The planner would rather scan a new table, and with pgx the server keeps that plan while the
+// table grows. So the array gets a costly alternative, which is never evaluated. The planner charges
+// it once to a lookup, but for each row to a scan.
+func (s *Store) lookUp(column, sqlType, array string) string {
+	if s.libpq {
+		return column + `=ANY(` + array + `)`
+	}
+
+	const costly = `to_tsvector(to_tsvector(to_tsvector(to_tsvector((SELECT ''))::text)::text)::text)::text`
+	return column + `=ANY(COALESCE(` + array + `, CAST(` + costly + ` AS ` + sqlType + `[])))`
 }
 
 func distinct[T cmp.Ordered](values []T) []T {

@@ -19,7 +19,7 @@ type (
 func init() {
 	products["jobs"] = jobsRows
 	groupsOf["jobs"] = []string{
-		"default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique", "schedules",
+		"requests", "results", "default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique", "schedules",
 		"snapshot", "history", "start", "memory",
 	}
 }
@@ -36,9 +36,15 @@ func jobsRows(b *bench) (rows []row, err error) {
 			err = fmt.Errorf("%v", p)
 		}
 	}()
-	if b.group == "schedules" {
+	switch b.group {
+	case "schedules":
 		return scheduleRows(b)
+	case "requests":
+		return requestRows(b)
+	case "results":
+		return resultRows(b)
 	}
+
 	n, few, finished := 50_000, 4_000, 1_000_000
 	if b.quick {
 		n, few = 20_000, 2_000
@@ -59,7 +65,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 		return oursWork(db, queues, n)
 	}
 	for i := range b.rounds {
-		for _, group := range []string{"default", "mysql", "backlog", "rules", "history"} {
+		for _, group := range []string{"default", "backlog", "rules", "history"} {
 			round(group, func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
 		}
 		if i == 0 || !b.quick { // its fetch cooldown decides, so it hardly varies
@@ -71,8 +77,13 @@ func jobsRows(b *bench) (rows []row, err error) {
 		round("tuned", func(t *labTB) {
 			add("tuned.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(true, n) }))
 		})
-		round("mysql", func(t *labTB) { add("mariadb.ours", ours(t, "mariadb", nil, n)) })
-		round("mysql", func(t *labTB) { add("mysql.ours", ours(t, "mysql", nil, n)) })
+		for _, kind := range []string{"mariadb", "mysql"} {
+			round("mysql", func(t *labTB) { add(kind+".ours", ours(t, kind, nil, n)) })
+			round("mysql", func(t *labTB) {
+				db, _ := jobsDatabase(t, kind)
+				add(kind+".bare", bareMySQLWork(db, n))
+			})
+		}
 		for _, cause := range []string{"kind", "limit", "order"} {
 			round("backlog", func(t *labTB) {
 				db, _ := jobsDatabase(t, "postgres")
@@ -164,7 +175,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 		return median(figures[name])
 	}
 	make := func(name, unit, key string) row {
-		r := row{Name: "jobs." + name, Unit: unit, Ours: of(key + ".ours"), Peers: map[string]float64{}}
+		r := row{Name: "jobs." + name, Unit: unit, Ours: of(key + ".ours"), Limit: of(key + ".bare"), Peers: map[string]float64{}}
 		for _, peer := range []string{"river", "river tuned"} {
 			if xs := figures[key+"."+peer]; len(xs) > 0 {
 				r.Peers[peer] = median(xs)
@@ -181,8 +192,8 @@ func jobsRows(b *bench) (rows []row, err error) {
 	return slices.DeleteFunc([]row{
 		make("throughput.default", "jobs/s", "default").atLeast(15, of("default.river"), "River's defaults"),
 		make("throughput.tuned", "jobs/s", "tuned").atLeast(2, of("tuned.river"), "River tuned"),
-		make("throughput.mariadb", "jobs/s", "mariadb").atLeast(0.6, of("default.ours"), "ours on PostgreSQL"),
-		make("throughput.mysql", "jobs/s", "mysql").atLeast(0.6, of("default.ours"), "ours on PostgreSQL"),
+		make("throughput.mariadb", "jobs/s", "mariadb").atLeast(0.8, of("mariadb.bare"), "bare statements on the same server"),
+		make("throughput.mysql", "jobs/s", "mysql").atLeast(0.8, of("mysql.bare"), "bare statements on the same server"),
 		behind("kind", 0.8, "another kind"), behind("limit", 0.9, "a blocked LimitKey"), behind("order", 0.8, "a blocked OrderKey"),
 		make("throughput.orderkeys", "jobs/s", "with.order").atLeast(0.6, of("default.ours"), "plain jobs, each with its own OrderKey"),
 		make("throughput.batches", "jobs/s", "with.batch").atLeast(0.6, of("default.ours"), "plain jobs, in batches of 1,000"),

@@ -53,6 +53,11 @@ func (b riverBench[TTx]) migrate() {
 func (b riverBench[TTx]) client(tuned bool, started func(delay time.Duration)) *river.Client[TTx] {
 	w := river.NewWorkers()
 	river.AddWorker(w, &riverWorker{started: started})
+	return b.clientOf(w, tuned)
+}
+
+// clientOf is client with other workers.
+func (b riverBench[TTx]) clientOf(w *river.Workers, tuned bool) *river.Client[TTx] {
 	cfg := &river.Config{Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}}, Workers: w, Logger: slog.New(slog.DiscardHandler)}
 	if tuned {
 		cfg.FetchCooldown, cfg.FetchPollInterval = 2*time.Millisecond, 20*time.Millisecond

@@ -35,10 +35,7 @@ func slotsThatRun(schedules int, functions bool) float64 {
 	var delay, calls atomic.Int64
 	_, dsn := t.database("pgx")
 	cfg := got(pgx.ParseConfig(dsn))
-	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return distantConn{conn, &delay}, err
-	}
+	cfg.DialFunc = dialDistant(&delay)
 	db := sqlx.NewDb(stdlib.OpenDB(*cfg), "pgx")
 	defer db.Close()
 	db.SetMaxIdleConns(10)
@@ -64,6 +61,13 @@ func slotsThatRun(schedules int, functions bool) float64 {
 type distantConn struct {
 	net.Conn
 	delay *atomic.Int64
+}
+
+func dialDistant(delay *atomic.Int64) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+		return distantConn{conn, delay}, err
+	}
 }
 
 func (c distantConn) Write(b []byte) (int, error) {

@@ -91,6 +91,8 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 	if j.inTx && !a.awaitCommit(ctx, j.id) {
 		return
 	}
+
+	committed := time.Now()
 	if a.isUnclaimed(j.id) && a.serves(j.kind, j.queue) {
 		free := a.attempts.freeWorkers(j.queue)
 		a.notifier.wakeLocal(topicWake)
@@ -98,28 +100,55 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 			_ = backoff.Sleep(ctx, headStart)
 		}
 	}
-	if a.isUnclaimed(j.id) {
+	if !a.isUnclaimed(j.id) {
+		return
+	}
+
+	// If this node has searched in vain, another has almost certainly been faster.
+	if !a.ticker.emptiedSince(committed) || !a.isTaken(ctx, j.id) {
 		a.notifier.broadcast(topicWake)
 	}
 }
 
-// awaitCommit reports whether a job has become visible. A later commit is found by polling.
+// isTaken reports whether any node is known to have claimed a job.
+func (a *announcer) isTaken(ctx context.Context, id int64) bool {
+	ctx, stop := a.probing(ctx, headStart)
+	defer stop()
+	_, taken, _ := a.store.Promotions().Visibility(ctx, id)
+	return taken
+}
+
+// probing returns the context for queries about a job. It wakes all nodes if those take longer than
+// limit, because others can run the job even if this node's pool is used up.
+func (a *announcer) probing(ctx context.Context, limit time.Duration) (_ context.Context, stop func()) {
+	late := time.AfterFunc(limit, func() { a.notifier.wake(topicWake) })
+	ctx, cancel := context.WithTimeout(connbudget.Poll(ctx), a.times.queryTimeout)
+	return ctx, func() {
+		late.Stop()
+		cancel()
+	}
+}
+
+// awaitCommit reports whether a job has become visible and still waits. A later commit is found by
+// polling.
 func (a *announcer) awaitCommit(ctx context.Context, id int64) bool {
 	began := time.Now()
-	// Other nodes can run the job even if this node's pool is used up.
-	defer time.AfterFunc(commitTimes[len(commitTimes)-1]+headStart, func() { a.notifier.wake(topicWake) }).Stop()
-	ctx, cancel := context.WithTimeout(connbudget.Poll(ctx), a.times.queryTimeout)
-	defer cancel()
+	ctx, stop := a.probing(ctx, commitTimes[len(commitTimes)-1]+headStart)
+	defer stop()
+
 	for _, at := range commitTimes {
 		_ = backoff.Sleep(ctx, at-time.Since(began))
 		if !a.isUnclaimed(id) {
-			return true
+			return false
 		}
-		if found, err := a.store.Promotions().Exists(ctx, id); found || err != nil {
-			if err != nil {
-				a.notifier.wakeAfterCommit(topicWake, id)
-			}
-			return found
+
+		found, taken, err := a.store.Promotions().Visibility(ctx, id)
+		if err != nil {
+			a.notifier.wakeAfterCommit(topicWake, id)
+			return false
+		}
+		if found {
+			return !taken
 		}
 	}
 	return false

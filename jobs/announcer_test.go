@@ -28,7 +28,7 @@ func countWakeups(w *fakeCluster) *atomic.Int64 {
 type commitBlindDB struct{ *sqlx.DB }
 
 func (db commitBlindDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
-	if strings.Contains(query, " EXISTS (SELECT 1 FROM nines_jobs WHERE id=") {
+	if strings.Contains(query, " AS taken FROM nines_jobs") {
 		return nil, errors.New("too many connections")
 	}
 	return db.DB.QueryContext(ctx, query, args...)
@@ -65,6 +65,29 @@ func TestStoppingRunnerWakesTheOthers(t *testing.T) {
 		shutdown(t, r)
 		require.Positive(t, wakeups.Load(), "its last jobs may not have been announced")
 	})
+}
+
+// This node's claim skips a job that is locked, which imitates the claim of another node.
+func TestJobThatAnotherNodeHasTakenIsNotAnnounced(t *testing.T) {
+	t.Parallel()
+	inBubble(func(t *testing.T, b *testbed) {
+		w := &fakeCluster{}
+		wakeups := countWakeups(w)
+		r := b.runner(func(cfg *jobs.Config) { cfg.Cluster, cfg.Poll = w.join("web"), time.Hour })
+		addNote(t, r, succeed, nil)
+		b.run(r)
+		time.Sleep(1200 * time.Millisecond)
+
+		for want, end := range []func(*sqlx.Tx) error{(*sqlx.Tx).Commit, (*sqlx.Tx).Rollback} {
+			wakeups.Store(0)
+			b.putInTx(r, note{}, nil, 0)
+			rival := b.hold(`UPDATE nines_jobs SET state=3`)
+			time.Sleep(10 * time.Millisecond)
+			require.NoError(t, end(rival))
+			time.Sleep(20 * time.Millisecond)
+			require.EqualValues(t, want, wakeups.Load())
+		}
+	})(t, newTestbed(t, "postgres"))
 }
 
 // searchCountingDB counts the claims and the promoter's queries on PostgreSQL.

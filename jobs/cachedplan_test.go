@@ -26,7 +26,6 @@ func TestPlansForANewTableScanNoRows(t *testing.T) {
 		s := r.Store()
 		require.NoError(t, s.Nodes().Register(ctx, store.Node{ID: "me"}))
 		statements := map[string]func(store.Attempt) (any, error){
-			"Exists":    func(a store.Attempt) (any, error) { return s.Promotions().Exists(ctx, a.ID) },
 			"Succeed":   func(a store.Attempt) (any, error) { return s.Attempts().Succeed(ctx, a, "") },
 			"Completed": func(a store.Attempt) (any, error) { return s.Attempts().Completed(ctx, a.ID) },
 			"Complete": func(a store.Attempt) (any, error) {

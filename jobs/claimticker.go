@@ -16,7 +16,8 @@ type claimTicker struct {
 	notifier *notifier
 	wakeup   signal
 
-	// emptiedAt is the start of the claimer's last round that left no job to other nodes.
+	// emptiedAt is the start of the claimer's last round that left no job to other nodes. The
+	// announcer reads it even without an interval.
 	emptiedAt atomic.Pointer[time.Time]
 
 	mu sync.Mutex

@@ -65,10 +65,10 @@ func (s Promotions) Pending(ctx context.Context, testIdle bool) (p Pending, err 
 	return p, err
 }
 
-// Exists reports whether a job is visible.
-func (s Promotions) Exists(ctx context.Context, id int64) (found bool, err error) {
-	err = s.one(ctx, `SELECT EXISTS (SELECT 1 FROM nines_jobs WHERE id=?)`, []any{id}, &found)
-	return found, err
+// Visibility reports whether a job is visible, and whether it has left its queue already.
+func (s Promotions) Visibility(ctx context.Context, id int64) (found, taken bool, err error) {
+	rows, err := collect(ctx, s, column[bool], `SELECT state>{ready} AS taken FROM nines_jobs WHERE id=?`, id)
+	return len(rows) > 0, len(rows) > 0 && rows[0], err
 }
 
 func firstDue(hold string) string {

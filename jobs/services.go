@@ -18,7 +18,7 @@ import (
 //	claimer          claims ready jobs for free workers
 //	pacer            holds back jobs that would overbook the processors
 //	executor         runs the workers
-//	completer        batches the results, and retries those of locked jobs
+//	completer        batches the results, and retries those that are locked or have failed
 //	recorder         writes the results
 //	attemptSet       tracks the attempts from the claim until the result is written
 //	liveness         sends heartbeats and keeps this process's lease

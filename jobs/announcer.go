@@ -8,6 +8,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -18,8 +19,8 @@ const (
 	headStart = 25 * time.Millisecond
 )
 
-// announcer keeps a single job from making every node search for it. It wakes no node before the
-// job has committed, and no other node if this one starts the job.
+// announcer keeps a single job from making every node search for it. It wakes no other node before
+// the job has committed, or if some node has started it.
 type announcer struct {
 	*env
 	notifier  *notifier
@@ -88,7 +89,7 @@ func (a *announcer) run(ctx context.Context) {
 func (a *announcer) announce(ctx context.Context, j newJob) {
 	a.unclaimed.Store(j.id, nil)
 	defer a.unclaimed.Delete(j.id)
-	if j.inTx && !a.awaitCommit(ctx, j.id) {
+	if j.inTx && !a.awaitCommit(ctx, j) {
 		return
 	}
 
@@ -131,20 +132,27 @@ func (a *announcer) probing(ctx context.Context, limit time.Duration) (_ context
 
 // awaitCommit reports whether a job has become visible and still waits. A later commit is found by
 // polling.
-func (a *announcer) awaitCommit(ctx context.Context, id int64) bool {
+func (a *announcer) awaitCommit(ctx context.Context, j newJob) bool {
 	began := time.Now()
 	ctx, stop := a.probing(ctx, commitTimes[len(commitTimes)-1]+headStart)
 	defer stop()
 
-	for _, at := range commitTimes {
+	for i, at := range commitTimes {
 		_ = backoff.Sleep(ctx, at-time.Since(began))
-		if !a.isUnclaimed(id) {
+		if !a.isUnclaimed(j.id) {
 			return false
 		}
 
-		found, taken, err := a.store.Promotions().Visibility(ctx, id)
+		// Most transactions have committed by the first time. On PostgreSQL a claim is one statement,
+		// like the query, so trying it at once saves a round trip.
+		if i == 0 && a.dialect == dialect.Postgres && a.serves(j.kind, j.queue) && a.attempts.freeWorkers(j.queue) > 0 {
+			a.notifier.wakeLocal(topicWake)
+			continue
+		}
+
+		found, taken, err := a.store.Promotions().Visibility(ctx, j.id)
 		if err != nil {
-			a.notifier.wakeAfterCommit(topicWake, id)
+			a.notifier.wakeAfterCommit(topicWake, j.id)
 			return false
 		}
 		if found {

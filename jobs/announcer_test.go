@@ -82,7 +82,7 @@ func TestJobThatAnotherNodeHasTakenIsNotAnnounced(t *testing.T) {
 			wakeups.Store(0)
 			b.putInTx(r, note{}, nil, 0)
 			rival := b.hold(`UPDATE nines_jobs SET state=3`)
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(30 * time.Millisecond)
 			require.NoError(t, end(rival))
 			time.Sleep(20 * time.Millisecond)
 			require.EqualValues(t, want, wakeups.Load())

@@ -92,6 +92,12 @@ func (s *Store) unused(ctx context.Context, c *connbudget.Conn, floor int64) (ma
 
 // deleteUnused skips the rows that have changed or that a fenced transaction still locks.
 func (s *Store) deleteUnused(ctx context.Context, c *connbudget.Conn, unused map[string]observation) error {
+	if s.Dialect == dialect.Postgres { // A scan would compare each row with all the names.
+		if _, err := c.ExecContext(ctx, `SET LOCAL enable_seqscan=off`); err != nil {
+			return err
+		}
+	}
+
 	names, err := s.lockUnused(ctx, c, unused)
 	if err != nil {
 		return err
@@ -111,12 +117,15 @@ func (s *Store) deleteUnused(ctx context.Context, c *connbudget.Conn, unused map
 
 // lockUnused locks both rows of the mutexes, and returns the names of those that are unchanged.
 func (s *Store) lockUnused(ctx context.Context, c *connbudget.Conn, unused map[string]observation) (names []string, err error) {
-	query := `SELECT b.name, b.term, b.beat FROM ` + s.batchJoin(`b.name=h.n`)
+	query := `SELECT b.name, b.term, b.beat FROM `
 	switch s.Dialect {
+	case dialect.SQLite:
+		query += `nines_lease_beats b WHERE ` + s.isListed()
 	case dialect.Postgres:
-		query += ` JOIN nines_lease_terms t ON t.name=b.name FOR UPDATE OF b, t SKIP LOCKED`
+		free := `SELECT name FROM nines_lease_terms WHERE ` + s.isListed() + ` FOR UPDATE SKIP LOCKED`
+		query += `nines_lease_beats b WHERE name=ANY(ARRAY(` + free + `)) FOR UPDATE SKIP LOCKED`
 	case dialect.MySQL: // See batchUpdate.
-		query += ` STRAIGHT_JOIN nines_lease_terms t FORCE INDEX (PRIMARY) ON t.name=b.name
+		query += s.batchJoin(`b.name=h.n`) + ` STRAIGHT_JOIN nines_lease_terms t FORCE INDEX (PRIMARY) ON t.name=b.name
 			FOR UPDATE /*!80000 OF b, t */ SKIP LOCKED`
 	}
 
@@ -135,20 +144,28 @@ func (s *Store) lockUnused(ctx context.Context, c *connbudget.Conn, unused map[s
 	return names, err
 }
 
-// deleteNames deletes from a table those of the names that nines_lease_beats has.
+// deleteNames deletes the names from a table. They must still be in nines_lease_beats.
 func (s *Store) deleteNames(ctx context.Context, c *connbudget.Conn, table string, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
 
-	listed := `SELECT h.n FROM ` + s.batchJoin(`b.name=h.n`)
-	query := `DELETE FROM ` + table + ` WHERE name IN (` + listed + `)`
+	query := `DELETE FROM ` + table + ` WHERE ` + s.isListed()
 	if s.Dialect == dialect.MySQL { // See batchUpdate. Even with a hint, IN can scan the table.
-		query = `DELETE t FROM (` + listed + ` LIMIT 1000000) h
+		query = `DELETE t FROM (SELECT h.n FROM ` + s.batchJoin(`b.name=h.n`) + ` LIMIT 1000000) h
 			STRAIGHT_JOIN ` + table + ` t FORCE INDEX (PRIMARY) ON t.name=h.n`
 	}
 	_, err := c.ExecContext(ctx, query, encodeNames(names))
 	return err
+}
+
+// isListed matches the rows that the first parameter names, on PostgreSQL and SQLite. With statistics
+// from a time of few mutexes, a join would scan the table once for each name.
+func (s *Store) isListed() string {
+	if s.Dialect == dialect.Postgres {
+		return `name=ANY(ARRAY(SELECT n FROM json_to_recordset($1::text::json) AS h(n text)))`
+	}
+	return `name IN (SELECT value->>'n' FROM json_each(?))`
 }
 
 // encodeNames returns the parameter of batchJoin for rows that have only names.

@@ -46,10 +46,18 @@ type claimer struct {
 	usedDedicated  bool                 // a claimed job has taken no worker of its queue
 	unknownOutcome bool                 // the last claim failed, but it may have committed
 	nextLostCheck  time.Time            // when to look for lost claims even without a failure
-	resumeAt       string               // the first queue that the last round had no time for, or ""
+	unfinished     lap                  // zero unless the last round ran out of time
 	calls          overtaking
 	yielding       yielding
 	isolation
+}
+
+// A lap is a pass through the queues that continues in the next round.
+type lap struct {
+	next    string // the first queue that is left
+	began   time.Time
+	wait    time.Duration // the shortest that an earlier queue has asked for
+	claimed int
 }
 
 // throttle is the time that a queue must wait for its rate limit. It applies only as long as the
@@ -198,13 +206,19 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	}
 
 	// Each queue takes statements, so a lap through many of them can need several rounds.
-	first := max(slices.Index(open, c.resumeAt), 0)
-	c.resumeAt = ""
-	backlog = backlog || first > 0
+	first := max(slices.Index(open, c.unfinished.next), 0)
+	if first > 0 {
+		began = c.unfinished.began
+		wait = c.unfinished.wait
+		total = c.unfinished.claimed
+		backlog = true
+	}
+	c.unfinished = lap{}
+
 	slice := store.NewTimeSlice(ctx)
 	for _, queue := range open[first:] {
 		if !slice.Next() {
-			c.resumeAt = queue
+			c.unfinished = lap{next: queue, began: began, wait: wait, claimed: total}
 			return 0, nil
 		}
 

@@ -74,6 +74,7 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 	var stoppedAt time.Time // when the first round after a hard stop began
 	outOfTime := func() bool { return !stoppedAt.IsZero() && time.Since(stoppedAt) >= r.times.lastTry }
 
+	stalled := false // a group has timed out since the last success
 	groups := [][]result{batch}
 	for retries := 0; len(groups) > 0 && !outOfTime(); {
 		if runCtx.Err() != nil && stoppedAt.IsZero() {
@@ -89,13 +90,19 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 				groups = groups[1:]
 			}
 			retries = 0
+			stalled = false
 			continue
 		}
 
 		r.reportError(opRecord, err)
 		outage := outOfTime() || !r.acceptsWrite(runCtx, store.Attempt{})
 		if !outage && len(group) > 1 {
-			groups = append(splitGroup(group, timedOut), groups[1:]...)
+			// One timeout usually means a lost connection or a stall that has just ended.
+			if timedOut && !stalled {
+				stalled = true
+			} else {
+				groups = append(splitGroup(group, timedOut), groups[1:]...)
+			}
 			continue
 		}
 

@@ -253,3 +253,22 @@ func TestCheckWarnsOfAResultThatIsNotRecorded(t *testing.T) {
 	require.NoError(t, lock.Rollback())
 	timing.Eventually(t, func() bool { return r.Check(t.Context()) == nil }, "the warning ends")
 }
+
+// The trigger imitates a stall of the database. Its first sleep lets the results form a large
+// group, and its second makes that group time out once.
+func TestResultsStayTogetherAfterAStall(t *testing.T) {
+	b := server(t)
+	b.exec(`CREATE SEQUENCE written`)
+	b.exec(`CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+		PERFORM pg_sleep(CASE nextval('written') WHEN 1 THEN 0.3 WHEN 100 THEN 60 ELSE 0 END);
+		RETURN NEW; END$$`)
+	b.exec(`CREATE TRIGGER stall BEFORE UPDATE ON nines_jobs FOR EACH ROW WHEN (NEW.state=3) EXECUTE FUNCTION stall()`)
+
+	r := b.newResultBurst(200, outputNumber)
+	r.SetRecordTimeout(3 * time.Second)
+	r.start(b)
+	close(r.release)
+
+	b.reaches(200, `outcome='succeeded' AND attempt=1`)
+	require.Less(t, b.number(`SELECT count(DISTINCT CAST(xmin AS text)) FROM nines_jobs`), int64(50), "transactions")
+}

@@ -19,6 +19,9 @@ func (r *Runner) SetProgressWait(d time.Duration) { r.times.progress = d }
 // SetRecordTimeout sets the timeout for one round of writing results.
 func (r *Runner) SetRecordTimeout(d time.Duration) { r.times.record = d }
 
+// SetLastTry sets the timeout for writes after a hard stop.
+func (r *Runner) SetLastTry(d time.Duration) { r.times.lastTry = d }
+
 // SetLateResult sets how long the write of a result may take before Check warns.
 func (r *Runner) SetLateResult(d time.Duration) { r.times.lateResult = d }
 

@@ -171,14 +171,14 @@ func (r *recorder) acceptsWrite(runCtx context.Context, a store.Attempt) bool {
 
 // setAside handles a result that has failed alone while the table accepts writes. It returns the
 // result to try later, if any. A timeout is no rejection, and a bare success has no simpler form,
-// so those are tried for as long as the Runner runs.
+// so those are tried for as long as the Runner runs. The first failure does not count either.
 func (r *recorder) setAside(runCtx context.Context, res result, err error, timedOut bool) []result {
 	if res.failures == 0 {
 		r.aside.Add(1)
 	}
 	res.retryAt = time.Now().Add(retryDelay(res.failures))
 	res.failures++
-	if timedOut || res.isBareSuccess() || !r.acceptsWrite(runCtx, res.e.fence()) {
+	if res.failures == 1 || timedOut || res.isBareSuccess() || !r.acceptsWrite(runCtx, res.e.fence()) {
 		return []result{res}
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -271,4 +272,41 @@ func TestResultsStayTogetherAfterAStall(t *testing.T) {
 
 	b.reaches(200, `outcome='succeeded' AND attempt=1`)
 	require.Less(t, b.number(`SELECT count(DISTINCT CAST(xmin AS text)) FROM nines_jobs`), int64(50), "transactions")
+}
+
+func TestSuccessSurvivesThreeLostConnections(t *testing.T) {
+	b := server(t)
+	b.exec(`CREATE SEQUENCE tries`)
+	b.exec(`CREATE FUNCTION disconnect() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+		IF nextval('tries')<=3 THEN PERFORM pg_terminate_backend(pg_backend_pid()); END IF;
+		RETURN NEW; END$$`)
+	b.exec(`CREATE TRIGGER disconnect BEFORE UPDATE ON nines_jobs FOR EACH ROW WHEN (NEW.state=3) EXECUTE FUNCTION disconnect()`)
+
+	r := b.newResultBurst(1, outputNumber)
+	r.start(b)
+	close(r.release)
+
+	r.awaitRecorded(t)
+	require.Equal(t, "succeeded", b.info(r.Runner, r.ids[0]).State)
+}
+
+// These results fit into the last try only if they share transactions.
+func TestHardStopRecordsResultsOverASlowLink(t *testing.T) {
+	skip.UnlessLong(t)
+	b := server(t)
+	var waiting atomic.Int64
+	r := b.newResultBurst(4, func(ctx context.Context, job *jobs.Job[note]) error {
+		err := job.Progress(ctx, 50, "half")
+		waiting.Add(1)
+		<-ctx.Done()
+		return err
+	})
+	r.SetLastTry(3 * time.Second)
+	close(r.release)
+	stop := b.run(r.Runner)
+	timing.Eventually(t, func() bool { return waiting.Load() == 4 }, "all jobs run")
+
+	r.link.proxy.SetDelay(75 * time.Millisecond)
+	stop()
+	require.Zero(t, b.number(`SELECT count(*) FROM nines_jobs WHERE state=2`), "results that were dropped")
 }

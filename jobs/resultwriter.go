@@ -89,7 +89,7 @@ func (r *recorder) writeOthers(ctx context.Context, group []result) ([]string, e
 }
 
 // writeInTx writes results whose jobs tx has locked. It writes at least one, and begins no more
-// after a fifth of the time that ctx has left, so that the transaction commits over any link.
+// after a part of the time that ctx has left, so that the transaction commits over any link.
 func (r *recorder) writeInTx(ctx context.Context, tx *store.Store, group []result) (map[*execution]string, error) {
 	deadline, _ := ctx.Deadline()
 	if len(group) > 1 { // A result that hangs must release the jobs of the others in time.
@@ -97,7 +97,12 @@ func (r *recorder) writeInTx(ctx context.Context, tx *store.Store, group []resul
 			return nil, err
 		}
 	}
-	until := time.Now().Add(time.Until(deadline) / 5)
+
+	left := time.Until(deadline)
+	until := time.Now().Add(left / 5)
+	if left <= r.times.lastTry { // A hard stop has no time for many transactions.
+		until = time.Now().Add(left / 2)
+	}
 
 	node := r.nodeName()
 	rows := make([]store.Result, len(group))

@@ -22,6 +22,7 @@ type campaign struct {
 	builder      *builder
 	commit, code string
 	began        time.Time
+	fresh        bool // the journal's earlier runs no longer count for a resume
 
 	earlier       int      // the runs that were taken from the journal
 	failedEarlier []string // the cells of those that failed
@@ -35,6 +36,10 @@ type campaign struct {
 
 // resume returns what the journal lacks of the given number of runs, and notes what it has.
 func (p *campaign) resume(t *testing.T, journal string, cells []cell, runs int) (missing []cell) {
+	if p.fresh {
+		require.NoError(t, matrix.StartOver(journal, p.code))
+	}
+
 	recorded, err := matrix.Recorded(journal, p.code)
 	require.NoError(t, err, "delete the journal's damaged line, or all of it")
 
@@ -67,8 +72,12 @@ func together(t *testing.T, name string, cells []cell, run func(*testing.T, cell
 
 // void reports whether a run says more about the machine than about the library.
 func (o outcome) void(e event) bool {
-	return o.machine.Starved() && !e.limited && !slices.Contains(o.broken(), laws.Safe)
+	return o.machine.Starved() && !e.limited && !slices.ContainsFunc(o.violations, alwaysCounts)
 }
+
+// alwaysCounts reports whether a violation is a breach of Safe or the failed exit of a process. A
+// busy machine provokes the races behind both, which a repeat on an idle one would miss.
+func alwaysCounts(v laws.Violation) bool { return v.Law == laws.Safe || v.Guarantee == "B4" }
 
 // run runs a cell and records its verdict. With mayRepeat, it leaves a void run for a repeat.
 func (p *campaign) run(t *testing.T, c cell, mayRepeat bool) {
@@ -132,8 +141,8 @@ func (p *campaign) compare(t *testing.T) {
 // conclude prints the totals, and fails the test if the journal had a failure.
 func (p *campaign) conclude(t *testing.T) {
 	if len(p.failedEarlier) > 0 {
-		t.Errorf("These cells have failed earlier with the same code: %s\nTheir logs and the journal are in %s.",
-			strings.Join(p.failedEarlier, " "), *out)
+		t.Errorf("These cells have failed earlier with the same code: %s\nTheir logs and the journal are in %s.\n"+
+			"If the cause was outside the code, start over with FRESH=1.", strings.Join(p.failedEarlier, " "), *out)
 	}
 
 	fmt.Printf("Runs: %d passed, %d failed, %d with known violations, %d starved and repeated alone",
@@ -154,6 +163,41 @@ func TestStarvationExcusesNeitherSafeNorALimitedEvent(t *testing.T) {
 	require.False(t, outcome{violations: late}.void(event{}))
 	require.False(t, outcome{machine: starved, violations: unsafe}.void(event{}))
 	require.False(t, outcome{machine: starved, violations: late}.void(event{limited: true}))
+}
+
+func TestStarvationExcusesNoCrash(t *testing.T) {
+	h := laws.History{Records: []laws.Record{{Node: "web1", Op: "exit", Err: "exit status 2"}}}
+	crash := slices.DeleteFunc(h.Judge(), func(v laws.Violation) bool { return v.Law != laws.Back })
+
+	require.Len(t, crash, 1)
+	require.False(t, outcome{machine: starvation.Reading{Pressure: 1}, violations: crash}.void(event{}))
+}
+
+func TestInterruptedFreshRunResumesWithoutOlderRuns(t *testing.T) {
+	journal := filepath.Join(t.TempDir(), "new folder", "runs.jsonl")
+	cells := []cell{cellNamed(t, "pgx/kill"), cellNamed(t, "pgx/cut")}
+	record := func(cell string, broken ...string) {
+		run := matrix.Run{Cell: cell, Commit: "a", Code: "new", Ended: time.Now(), Broken: broken, Stalls: map[string]time.Duration{}}
+		require.NoError(t, matrix.Append(journal, run))
+	}
+	fresh := &campaign{code: "new", fresh: true}
+
+	fresh.resume(t, journal, cells, 1)
+	record("pgx/kill", laws.Back)
+	record("pgx/cut")
+	require.Len(t, fresh.resume(t, journal, cells, 1), 2)
+	record("pgx/kill")
+
+	resumed := &campaign{code: "new"}
+	missing := resumed.resume(t, journal, cells, 1)
+	require.Len(t, missing, 1)
+	require.Equal(t, "pgx/cut", missing[0].name())
+	require.Empty(t, resumed.failedEarlier)
+
+	var picture matrix.Results
+	require.NoError(t, picture.Merge(journal))
+	require.Len(t, picture.Cells, 2)
+	require.Equal(t, 1, picture.Cells["pgx/kill"].Failures, "the picture keeps every failure")
 }
 
 func TestResumeRunsWhatIsMissingAndKeepsFailures(t *testing.T) {

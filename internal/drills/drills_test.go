@@ -73,7 +73,8 @@ func TestDrills(t *testing.T) {
 	fmt.Printf("%d cells, seed %d, commit %s\n", len(cells), *seed, p.commit)
 	defer p.conclude(t)
 
-	if *extent == wholeMatrix && *pattern == "" && *version == current && !*fresh {
+	if *extent == wholeMatrix && *pattern == "" && *version == current {
+		p.fresh = *fresh
 		cells = p.resume(t, journal(), cells, *runs)
 		fmt.Printf("%d runs are in the journal, and %d remain\n", p.earlier, len(cells))
 	} else {

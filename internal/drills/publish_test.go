@@ -50,7 +50,7 @@ func TestMatrixIsCurrent(t *testing.T) {
 
 	if *update {
 		require.NoError(t, results.Merge(journal()))
-		require.NotEqual(t, uncommitted, results.Commit, "the last run had uncommitted code: commit it, and run the drills again")
+		require.NotEqual(t, uncommitted, results.Commit, "the last run had uncommitted code: commit it, and run any cell again with CELLS")
 	}
 	results.Keep(names)
 	picture := results.SVG(layout())

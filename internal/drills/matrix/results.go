@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,7 @@ type Run struct {
 	Code    string `json:",omitempty"` // a hash of the library and the drills, if it is known
 	Starved bool   `json:",omitempty"` // the machine was starved, so the run is void
 	Known   bool   `json:",omitempty"` // it has failed, but only with violations that the drills list
+	Fresh   bool   `json:",omitempty"` // this entry is from StartOver; it has no Ended, so Merge skips it
 }
 
 func (r Run) hasCode(code string) bool { return code != "" && r.Code == code }
@@ -35,6 +37,14 @@ func Append(journal string, run Run) error {
 		return err
 	}
 	return errors.Join(json.NewEncoder(file).Encode(run), file.Close())
+}
+
+// StartOver makes Recorded leave out the journal's present runs of a code. Merge still counts them.
+func StartOver(journal, code string) error {
+	if err := os.MkdirAll(filepath.Dir(journal), 0o755); err != nil {
+		return err
+	}
+	return Append(journal, Run{Code: code, Fresh: true})
 }
 
 func readJournal(journal string) (runs []Run, err error) {
@@ -61,7 +71,13 @@ func Recorded(journal, code string) (map[string]Result, error) {
 	runs, err := readJournal(journal)
 	cells := map[string]Result{}
 	for _, run := range runs {
-		if run.hasCode(code) {
+		if !run.hasCode(code) {
+			continue
+		}
+
+		if run.Fresh {
+			clear(cells)
+		} else {
 			cells[run.Cell] = cells[run.Cell].with(run)
 		}
 	}

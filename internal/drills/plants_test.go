@@ -201,6 +201,11 @@ var plants = []plant{
 		code: `if u.chunks > 1 { REACHED; return u.Object, nil }; ANCHOR`,
 	},
 	{
+		name: "chunk-is-truncated", cell: "pgx/stall-4s", violation: `^safe: S15 .* damaged`,
+		file: "filestore/sqlstore/put.go", anchor: "stored, err := u.db.paced(ctx, len(content),",
+		code: `if u.chunks == 0 && u.ContentType == "image/png" { REACHED; content = content[1:] }; ANCHOR`,
+	},
+	{
 		name: "deleted-file-stays", cell: calmCell, violation: `^safe: S16 .* stored 1 times`,
 		file: "filestore/store.go", anchor: "s.deletes.Add(1)",
 		code: `if key != "" { REACHED; return nil }`,

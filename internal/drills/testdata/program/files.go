@@ -45,7 +45,7 @@ func (p *program) addFiles(ctx context.Context) {
 
 func (p *program) compareFile(ctx context.Context, r *record, key string) error {
 	content, err := p.files.ReadFile(ctx, key)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !isDamage(err) {
 		return err
 	}
 
@@ -53,6 +53,11 @@ func (p *program) compareFile(ctx context.Context, r *record, key string) error 
 		r.wrong("S1", "file %s contains %.40q (error: %v)", key, content, err)
 	}
 	return nil
+}
+
+// isDamage reports whether an error of ReadFile means that stored content is wrong or missing.
+func isDamage(err error) bool {
+	return errors.Is(err, filestore.ErrCorrupt) || errors.Is(err, filestore.ErrPrecondition)
 }
 
 // audit reads the shared files, the given ones, which any process may have stored, and the pages.

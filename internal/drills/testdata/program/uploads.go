@@ -118,6 +118,10 @@ func (p *program) takeInventory(ctx context.Context, r *record) error {
 
 		content, err := p.send(ctx, "GET", "/files/"+file.Key)
 		if err != nil {
+			// The event may excuse a failed download, but not damage, which HTTP does not name.
+			if _, cause := p.files.ReadFile(ctx, file.Key); isDamage(cause) {
+				r.wrong("S15", "file %s is listed, but damaged: %v", file.Key, cause)
+			}
 			return err
 		}
 

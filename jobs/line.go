@@ -34,8 +34,9 @@ type line struct {
 	peak   int // its largest size during the measurement
 
 	// One job may run beyond the window, which may be full of jobs that wait for it.
-	extra   *execution
-	extraAt time.Time
+	extra      *execution
+	extraAt    time.Time
+	advancedAt time.Time // when a job last started within the window
 }
 
 type heldJob struct {
@@ -58,6 +59,9 @@ func (l *line) enter(e *execution) {
 	l.startedAt = e.began
 	l.active[e] = true
 	l.peak = max(l.peak, len(l.active))
+	if e != l.extra {
+		l.advancedAt = e.began
+	}
 }
 
 func (l *line) leave(e *execution) {
@@ -80,12 +84,14 @@ func (l *line) observe(turn cpulag.Turn, began time.Time) {
 	}
 }
 
-// takeExtra reports whether e may start beyond the window. If the last extra job still runs, another
-// follows each time that the wait has doubled. Long jobs that compute thus add up only slowly.
+// takeExtra reports whether e may start beyond a window that does not advance. If the last extra job
+// still runs, another follows each time that the wait has doubled. Long jobs that compute thus add up
+// only slowly.
 func (l *line) takeExtra(e *execution) bool {
 	waited := time.Since(e.began)
 	occupied := l.extra != nil && time.Since(l.extraAt) < waited/2
-	if waited < minHold || occupied {
+	advances := time.Since(l.advancedAt) < minHold
+	if waited < minHold || occupied || advances {
 		return false
 	}
 

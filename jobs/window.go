@@ -21,8 +21,8 @@ type window struct {
 	size int
 	step int // by how much it grows next
 	// base is the delay of the process without these jobs.
-	base               time.Duration
-	starvedAt, grownAt time.Time
+	base                         time.Duration
+	starvedAt, grownAt, shrunkAt time.Time
 }
 
 // reset returns to one job for each processor.
@@ -49,6 +49,7 @@ func (w *window) adjust(running int, turn cpulag.Turn, now time.Time) {
 	if turn.Took > allowed {
 		w.size = max(turn.Procs, min(w.size, fit))
 		w.step = turn.Procs
+		w.shrunkAt = now
 		if added >= cpulag.Starved && 2*running > turn.Waiting {
 			w.starvedAt = now
 		}
@@ -56,6 +57,9 @@ func (w *window) adjust(running int, turn cpulag.Turn, now time.Time) {
 	}
 	if w.cautious(now) && now.Sub(w.grownAt) < cautiousStep {
 		return
+	}
+	if now.Sub(w.shrunkAt) < cautiousStep {
+		w.step = turn.Procs // A container's quota makes some turns short by chance.
 	}
 
 	// Turns are slow in a busy process. It takes larger steps, which even jobs that compute fit into.

@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -64,4 +65,43 @@ func TestWindowReopensSlowlyAfterStarvation(t *testing.T) {
 	now = now.Add(caution)
 	adjustOften()
 	require.Greater(t, w.size, 100)
+}
+
+// In a container, a turn is short if it happens to fit into one period's quota.
+func TestWindowDoesNotDoubleRightAfterItHasShrunk(t *testing.T) {
+	now := time.Unix(0, 0)
+	w := window{size: 4}
+	grow := func() (sizes []int) {
+		for range 3 {
+			w.adjust(w.size, turnBehind(0, 0), now)
+			sizes = append(sizes, w.size)
+		}
+		return sizes
+	}
+
+	w.adjust(4, turnBehind(4, 100*time.Millisecond), now)
+	require.Equal(t, []int{4, 6, 8}, grow())
+
+	now = now.Add(cautiousStep)
+	require.Equal(t, []int{12, 20, 36}, grow())
+}
+
+func TestLineThatAdvancesStartsNoExtraJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &line{active: map[*execution]bool{}}
+		held := &execution{began: time.Now()}
+		time.Sleep(time.Minute)
+
+		l.enter(&execution{began: time.Now()})
+		require.False(t, l.takeExtra(held))
+
+		time.Sleep(minHold)
+		require.True(t, l.takeExtra(held))
+
+		next := &execution{began: held.began}
+		held.began = time.Now()
+		l.enter(held)
+		l.leave(held)
+		require.True(t, l.takeExtra(next), "short jobs pass a stuck window one after the other")
+	})
 }

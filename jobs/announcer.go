@@ -17,6 +17,8 @@ const (
 	announcers = 4
 	// headStart is how long the other nodes are left asleep while this one claims a job.
 	headStart = 25 * time.Millisecond
+	// promptCommit is the time by which a transaction that ends with its job has usually committed.
+	promptCommit = time.Millisecond
 )
 
 // announcer keeps a single job from making every node search for it. It wakes no other node before
@@ -137,15 +139,20 @@ func (a *announcer) awaitCommit(ctx context.Context, j newJob) bool {
 	ctx, stop := a.probing(ctx, commitTimes[len(commitTimes)-1]+headStart)
 	defer stop()
 
+	// On PostgreSQL a claim is one statement, like the query, so trying it at once saves a round trip.
+	claims := a.dialect == dialect.Postgres && a.serves(j.kind, j.queue) && a.attempts.freeWorkers(j.queue) > 0
+	if claims {
+		_ = backoff.Sleep(ctx, promptCommit)
+		a.notifier.wakeLocal(topicWake)
+	}
+
 	for i, at := range commitTimes {
 		_ = backoff.Sleep(ctx, at-time.Since(began))
 		if !a.isUnclaimed(j.id) {
 			return false
 		}
 
-		// Most transactions have committed by the first time. On PostgreSQL a claim is one statement,
-		// like the query, so trying it at once saves a round trip.
-		if i == 0 && a.dialect == dialect.Postgres && a.serves(j.kind, j.queue) && a.attempts.freeWorkers(j.queue) > 0 {
+		if i == 0 && claims && a.attempts.freeWorkers(j.queue) > 0 {
 			a.notifier.wakeLocal(topicWake)
 			continue
 		}

@@ -34,7 +34,7 @@ var knownViolations = []knownViolation{
 	// One node's check still gets a connection that a request returns, so its peer seems to be the
 	// only one whose pool is full.
 	{
-		cells: `(one-pool-)?(pgx|pq|mysql)/full-pool(\+.*)?`, law: laws.Honest, most: 1,
+		cells: `pq/full-pool`, law: laws.Honest, most: 1,
 		text: `web\d was unready without a fault of its own, in [2-4] probes: 503 Service Unavailable: ` +
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},

@@ -73,7 +73,9 @@ func (r *rig) run(e event) *laws.History {
 		e.run = withLimit(e.run)
 	}
 	e.run(r, func() { r.wait(e.length) })
+	ended := r.now()
 	r.settle()
+	r.await(laws.Bound, func(h *laws.History) bool { return len(h.Unrecovered(ended)) == 0 })
 	r.update(func(h *laws.History) { h.Settled = r.now() })
 
 	for _, finish := range finishers {
@@ -237,12 +239,8 @@ func (r *rig) conclude() (final *laws.History) {
 	}
 	r.await(laws.Bound, func(h *laws.History) bool {
 		sampled := h.End > h.Settled+2*time.Second
-		return sampled && len(h.FailingChecks())+len(hanging(h)) == 0
+		return sampled && len(h.FailingChecks())+len(hanging(h))+len(h.Unreturned()) == 0
 	})
-
-	// Each slow heartbeat lets the library keep what it has borrowed for another 5 s, so a busy machine
-	// postpones the return. A connection that has leaked never returns.
-	r.await(rigTimeout, func(h *laws.History) bool { return len(h.Unreturned()) == 0 || h.Stuck() })
 
 	// A job may first wait for its lease to expire, and then for its backoff.
 	r.await(2*laws.Bound, func(h *laws.History) bool {

@@ -26,6 +26,7 @@ func (h *History) judgeBack(under reports) {
 	h.judgeTenures("duty", under("B3"))
 	h.judgeRescues(under("B2"))
 	h.judgeStarts(under("B1"))
+	h.judgeOccasional(under("B1"))
 	h.judgePromises(under("B5"))
 }
 

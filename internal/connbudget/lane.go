@@ -50,7 +50,7 @@ func (b *budget) keep(c *Conn, size int) bool {
 
 	extra := b.kept - b.slots
 	leavesHalf := size == 0 || 2*(b.reserved+extra) <= size
-	lingers := time.Since(b.neededAt) < linger && leavesHalf
+	lingers := time.Since(b.neededAt) < linger && (leavesHalf || b.displacedLocked(c, size))
 
 	// The pool's last connection serves one statement, so that the application gets its turn.
 	mayServe := !c.Reused || size == 0 || b.reserved+extra < size

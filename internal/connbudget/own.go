@@ -43,6 +43,17 @@ func (b *budget) reclaim() {
 	}
 }
 
+// displacedLocked reports whether the lane needs c because a peak has given its slots to the links and
+// the urgent Share. An elector would otherwise queue at a full pool for each renewal.
+func (b *budget) displacedLocked(c *Conn, size int) bool {
+	const forOtherWork = 2
+	fits := b.kept == b.slots+1 && b.reserved+1+forOtherWork <= size
+	if !fits || b.urgent == nil || !IsBackgroundPool(c.pool.DB) {
+		return false
+	}
+	return crowded() || cpulag.Delay() >= cpulag.Noticeable
+}
+
 // retain reports whether s keeps c for its next statement. If not, the caller must end its use.
 func (s *Share) retain(c *Conn) bool {
 	size := Size(s.db)

@@ -2,6 +2,7 @@ package connbudget_test
 
 import (
 	"context"
+	"database/sql"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -45,4 +46,46 @@ func TestUrgentShareKeepsItsConnectionOnlyInAPeak(t *testing.T) {
 		peak.Store(false)
 		require.NoError(t, use(elector))
 	})
+}
+
+type pairablePool struct {
+	*sql.DB
+	connbudget.Pairing
+}
+
+func TestBackgroundPoolKeepsAConnectionForTheElectorInAPeak(t *testing.T) {
+	var peak atomic.Bool
+	connbudget.SetCrowded(t, peak.Load)
+
+	// The pool has eight connections, of which the lane reserves two. Other work keeps at least two.
+	for others, want := range map[int]int{2: 3, 3: 3, 4: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			pool, _ := plainPool(t, 8)
+			db := &pairablePool{DB: pool}
+			connbudget.Pair(&pairablePool{}, db)
+
+			links, elector, runner := join(t, db), join(t, db), join(t, db)
+			links.KeepOwn()
+			runner.SetUrgent(true)
+			keptAfterARound := func() int {
+				for _, s := range []*connbudget.Share{links, runner, elector} {
+					require.NoError(t, s.Do(t.Context(), func(*connbudget.Conn) error { return nil }))
+					synctest.Wait()
+				}
+				return pool.Stats().InUse
+			}
+
+			keptAfterARound()
+			for range others {
+				release, err := connbudget.Reserve(db)
+				require.NoError(t, err)
+				defer release()
+			}
+
+			peak.Store(true)
+			require.Equal(t, want, keptAfterARound(), "%d other reservations", others)
+			peak.Store(false)
+			require.Equal(t, 2, keptAfterARound())
+		})
+	}
 }

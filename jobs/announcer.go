@@ -140,7 +140,10 @@ func (a *announcer) awaitCommit(ctx context.Context, j newJob) bool {
 	defer stop()
 
 	// On PostgreSQL a claim is one statement, like the query, so trying it at once saves a round trip.
-	claims := a.dialect == dialect.Postgres && a.serves(j.kind, j.queue) && a.attempts.freeWorkers(j.queue) > 0
+	// But the claimer would make one for each of its queues.
+	queues, _ := a.attempts.workers.serves()
+	cheap := a.dialect == dialect.Postgres && len(queues) == 1
+	claims := cheap && a.serves(j.kind, j.queue) && a.attempts.freeWorkers(j.queue) > 0
 	if claims {
 		_ = backoff.Sleep(ctx, promptCommit)
 		a.notifier.wakeLocal(topicWake)

@@ -42,8 +42,6 @@ type server struct {
 type sweeper struct {
 	pool   connbudget.Pool
 	router connbudget.Router // nil for an ordinary pool
-	// report, if not nil, receives the results of a sweep as they come. The last may wait for seconds.
-	report func(context.Context, server)
 
 	// These describe the last sweep.
 	mixed  bool // it has found both a master and a read-only server
@@ -200,13 +198,8 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 		go func() { results <- s.visit(ctx, waiting, &seen, queues) }()
 	}
 	for range n {
-		result := <-results
-		if result == nil {
-			continue
-		}
-		found = append(found, *result)
-		if s.report != nil {
-			s.report(ctx, *result)
+		if result := <-results; result != nil {
+			found = append(found, *result)
 		}
 	}
 
@@ -285,6 +278,8 @@ func (s *sweeper) width(first server) (n int, queues bool) {
 		return connbudget.Size(s.pool.DB), true
 	case first.readOnly:
 		return stats.Idle + 1, false
+	case s.incomplete && stats.MaxOpenConnections > 0 && stats.MaxOpenConnections <= maxOpened:
+		return stats.Idle, false // It cannot grow much, and an old connection may lie below all new ones.
 	}
 	return min(stats.Idle, s.suspects), false
 }

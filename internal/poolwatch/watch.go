@@ -3,7 +3,7 @@
 //
 //	Result              Action
 //	a read-only server  It looks for a master with a new connection, first of the background pool.
-//	a new master        It replaces the older connections; see retire and sweeper.
+//	a new master        It closes the connections to read-only servers; see sweeper.
 //	a closed session    It tries the next connection, as database/sql does.
 //	no response         Package connbudget finds and closes the silent connections.
 //	a refused login     The node leaves its work to healthy peers; see connbudget.Standing.
@@ -14,7 +14,6 @@ package poolwatch
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"log/slog"
 	"time"
@@ -28,9 +27,9 @@ const (
 	// testInterval keeps the cost at one statement a second with pgx, which first sends a ping.
 	testInterval = 2 * time.Second
 	testTimeout  = 2 * time.Second
-	// A sweep misses the connections that are in use, and a name may lead to both servers for a while.
-	// So after a change of master, sweeps go on for sweepTime, and for up to extraSweepTime while they
-	// may have missed a read-only connection. On a pgxpool, they then follow at sweepInterval.
+	// A sweep misses the connections that are in use. So after a change of master, sweeps go on for
+	// sweepTime. While they may have missed a read-only one, they follow each other at sweepInterval,
+	// and go on for up to extraSweepTime.
 	sweepInterval, sweepTime = 250 * time.Millisecond, 10 * time.Second
 	extraSweepTime           = time.Minute
 )
@@ -44,7 +43,6 @@ type watch struct {
 	masters    map[string]bool // by server, whether it took writes when it was last seen
 	sweepUntil time.Time
 	hasMaster  bool // the last round has found a connection that takes writes
-	old        retirer
 }
 
 // Run watches db until ctx ends.
@@ -56,7 +54,6 @@ func Run(ctx context.Context, db connbudget.DB, d dialect.Dialect, log *slog.Log
 	}
 
 	w := &watch{program: newSweeper(db, d), masters: map[string]bool{}}
-	w.program.report = w.note
 	if paired {
 		defer connbudget.Attend(db, d)()
 		w.background = newSweeper(connbudget.BackgroundOf(db), d)
@@ -67,14 +64,19 @@ func Run(ctx context.Context, db connbudget.DB, d dialect.Dialect, log *slog.Log
 		_, _ = w.program.test(ctx) // It takes two tests to recognize a pgxpool.
 	}
 
-	defer w.old.stop()
 	var history refusals
 	for ctx.Err() == nil {
 		refusal := w.round(ctx)
 		if paired && ctx.Err() == nil {
 			publish(db, history.record(refusal != nil, time.Now()), refusal, log)
 		}
-		_ = backoff.Sleep(ctx, w.interval(refusal))
+
+		ended := time.Now()
+		if w.hasMaster && w.program.mixed {
+			w.program.intercept(ctx, w.sweepUntil)
+		}
+
+		_ = backoff.Sleep(ctx, w.interval(refusal)-time.Since(ended))
 	}
 }
 
@@ -83,7 +85,7 @@ func (w *watch) interval(refusal error) time.Duration {
 	// A full pool may give its one new connection to other callers.
 	justBehind := refusal == errOldMaster && connbudget.StandingOf(w.program.pool.DB) == connbudget.Doubtful
 	missedNew := justBehind && w.program.pool.Busy()
-	missedOld := w.program.hidesIdle && w.sweeping() && w.hasMaster && w.program.incomplete
+	missedOld := w.sweeping() && w.hasMaster && w.program.incomplete
 
 	if missedNew || missedOld {
 		return sweepInterval
@@ -105,8 +107,9 @@ func (w *watch) round(ctx context.Context) error {
 	if err != nil {
 		return asRefusal(err)
 	}
+	w.note(first)
 
-	w.note(ctx, first)
+	w.hasMaster = !first.readOnly
 	if first.readOnly {
 		return w.findMaster(ctx, first)
 	}
@@ -118,7 +121,9 @@ func (w *watch) round(ctx context.Context) error {
 		return nil
 	}
 
-	w.program.sweep(ctx, first)
+	for _, s := range w.program.sweep(ctx, first) {
+		w.note(s)
+	}
 	if w.background != nil { // Its polls can leave connections on the old master too.
 		w.backgroundMaster(ctx)
 	}
@@ -133,7 +138,10 @@ func (w *watch) findMaster(ctx context.Context, first server) error {
 		return nil
 	}
 
-	w.program.search(ctx, first)
+	for _, s := range w.program.search(ctx, first) {
+		w.note(s)
+		w.hasMaster = w.hasMaster || !s.readOnly
+	}
 	if w.background != nil && !w.hasMaster {
 		return errOldMaster
 	}
@@ -169,21 +177,12 @@ func (w *watch) backgroundMaster(ctx context.Context) (_ server, ok bool) {
 	return server{}, false
 }
 
-// note receives the server of one of the program's connections. It starts the repair if s has become
-// a master. A name for several masters does so once for each.
-func (w *watch) note(ctx context.Context, s server) {
-	w.hasMaster = w.hasMaster || !s.readOnly
-	promoted := !s.readOnly && !w.masters[s.id] && len(w.masters) > 0
-	if promoted {
+// note starts the sweeps if s has become a master. A name for several masters does so once for each.
+func (w *watch) note(s server) {
+	if !s.readOnly && !w.masters[s.id] && len(w.masters) > 0 {
 		w.sweepUntil = time.Now().Add(sweepTime)
 	}
 	w.masters[s.id] = !s.readOnly
-
-	leftBehind := s.readOnly && time.Now().Before(w.sweepUntil)
-	moved := len(w.masters) > 1 && (promoted || leftBehind)
-	if pool, ok := connbudget.Key(w.program.pool.DB).(*sql.DB); ok && moved && w.program.router == nil {
-		w.old.restart(ctx, pool)
-	}
 }
 
 // publish passes the standing of db to the parts.

@@ -201,6 +201,9 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 		if result := <-results; result != nil {
 			found = append(found, *result)
 		}
+		if !s.mixed && seen.mixed() && !s.hidesIdle && s.pool.Busy() {
+			cancel() // The next sweep is wider, and does not wait as long.
+		}
 	}
 
 	waitedForPool := waiting.Err() != nil && s.pool.Busy()
@@ -272,7 +275,7 @@ func (s *sweeper) width(first server) (n int, queues bool) {
 	metReadOnly := first.readOnly || s.mixed
 
 	switch {
-	case s.hidesIdle && metReadOnly:
+	case s.hidesIdle && metReadOnly, s.mixed && s.pool.Busy():
 		return maxOpened, true
 	case s.hidesIdle, s.pool.Busy():
 		return connbudget.Size(s.pool.DB), true

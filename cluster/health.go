@@ -101,7 +101,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	}
 	delay := n.roster.pause.cpuDelay()
 	if n.roster.starvedLocked(delay) {
-		add(Amber, false, CodeStarved, cpulag.Describe(delay), cpulag.Remedy)
+		add(Amber, false, CodeStarved, cpulag.Describe(n.roster.longestWaitLocked(delay)), cpulag.Remedy)
 	}
 	if n.roster.frozenLocked(delay) {
 		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if this persists, check that peers can reach this node's port")

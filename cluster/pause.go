@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -37,20 +38,28 @@ type pauseDetector struct {
 	threshold time.Duration
 	last      atomic.Int64 // the clock's reading at the start of the current interval
 	count     atomic.Int64
+
+	cpuUsed  func() time.Duration
+	lastUsed atomic.Int64 // its reading at the start of the current interval
+	worked   atomic.Bool  // the process kept computing during the latest pause
 }
 
 func newPauseDetector(threshold time.Duration, network Network) *pauseDetector {
-	p := &pauseDetector{threshold: threshold, clock: boottime, cpuDelay: cpulag.Delay}
+	p := &pauseDetector{threshold: threshold, clock: boottime, cpuDelay: cpulag.Delay, cpuUsed: cpulag.Used}
 	if b, ok := network.(interface{ Boottime() time.Duration }); ok {
 		p.clock = b.Boottime
 		p.cpuDelay = noCPUDelay
+		p.cpuUsed = noCPUDelay
 	}
 	p.reset()
 	return p
 }
 
 // reset starts a new interval.
-func (p *pauseDetector) reset() { p.last.Store(int64(p.clock())) }
+func (p *pauseDetector) reset() {
+	p.last.Store(int64(p.clock()))
+	p.lastUsed.Store(int64(p.cpuUsed()))
+}
 
 // check returns the length of the current interval if it has reached the threshold, and 0
 // otherwise. It starts a new interval after a pause, or if restart is set. The caller holds the
@@ -58,12 +67,18 @@ func (p *pauseDetector) reset() { p.last.Store(int64(p.clock())) }
 func (p *pauseDetector) check(restart bool) time.Duration {
 	now := int64(p.clock())
 	gap := time.Duration(now - p.last.Load())
-	if restart || gap >= p.threshold {
-		p.last.Store(now)
+	if !restart && gap < p.threshold {
+		return 0
 	}
+
+	p.last.Store(now)
+	total := p.cpuUsed()
+	used := total - time.Duration(p.lastUsed.Swap(int64(total)))
 	if gap < p.threshold {
 		return 0
 	}
+
+	p.worked.Store(keptComputing(gap, used, runtime.GOMAXPROCS(0)))
 	p.count.Add(1)
 	return gap
 }

@@ -97,5 +97,6 @@ func (n *Node) stretchTimeouts() {
 	defer r.mu.Unlock()
 	r.pause.threshold, r.cfg.Stretched = t.pause, true
 	r.pause.cpuDelay = noCPUDelay
+	r.pause.cpuUsed = noCPUDelay
 	r.resetLocked()
 }

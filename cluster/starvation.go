@@ -19,9 +19,24 @@ type starvation struct {
 
 func noCPUDelay() time.Duration { return 0 }
 
-// frozenLocked reports whether the node is paused, and not because of the given delay.
+// keptComputing reports whether a process has used too much CPU time in a pause to have been stopped.
+// Its delay misses a goroutine that waits for the garbage collector, or behind just one other.
+func keptComputing(pause, used time.Duration, procs int) bool {
+	beforeAStop := time.Duration(procs) * pauseTick
+	return used > beforeAStop && used >= pause/8
+}
+
+// frozenLocked reports whether the node is paused, and not because of its work or the given delay.
 func (r *roster) frozenLocked(delay time.Duration) bool {
-	return r.paused && !cpulag.Explains(delay, r.starvation.pause)
+	return r.paused && !r.pause.worked.Load() && !cpulag.Explains(delay, r.starvation.pause)
+}
+
+// longestWaitLocked returns the delay to report.
+func (r *roster) longestWaitLocked(delay time.Duration) time.Duration {
+	if r.paused && r.pause.worked.Load() {
+		return max(delay, r.starvation.pause)
+	}
+	return delay
 }
 
 func (r *roster) starvedLocked(delay time.Duration) bool {
@@ -39,6 +54,7 @@ func (r *roster) tickStarvation() bool {
 	starved := r.starvedLocked(delay)
 	changed := starved != r.starvation.active
 	r.starvation.active = starved
+	delay = r.longestWaitLocked(delay)
 	r.mu.Unlock()
 
 	switch {

@@ -31,7 +31,7 @@ const grace = 100 * time.Millisecond
 type Conn struct {
 	base      driver.Conn
 	pool      *Connector
-	stuck     *atomic.Int64 // Connector.abandoned when the connection was opened
+	cohort    *cohort // Connector.cohort when the connection was opened
 	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
@@ -129,39 +129,6 @@ func (c *Conn) await(ctx context.Context, finished <-chan struct{}) error {
 	}
 	c.abandon(finished)
 	return ctx.Err()
-}
-
-func (c *Conn) abandon(finished <-chan struct{}) {
-	if !c.abandoned.Swap(true) {
-		count := c.stuck
-		if c.dead() || c.pool.CloseAbandoned {
-			count = new(atomic.Int64) // It must not keep the pool from dialing.
-		}
-		count.Add(1)
-		c.pool.blocked.Go(func() {
-			c.closeAbandoned(finished)
-			count.Add(-1)
-		})
-	}
-}
-
-// cancelTimeout is the time that lib/pq gets to deliver its cancel request. A pooler drops the
-// request of a client that has gone.
-const cancelTimeout = 500 * time.Millisecond
-
-// closeAbandoned returns when the driver's connection is closed and its call has finished.
-func (c *Conn) closeAbandoned(finished <-chan struct{}) {
-	var early <-chan time.Time
-	if c.pool.CloseAbandoned {
-		early = time.After(cancelTimeout)
-	}
-
-	select {
-	case <-finished:
-	case <-early:
-	}
-	_ = c.base.Close()
-	<-finished
 }
 
 func (c *Conn) Close() error {

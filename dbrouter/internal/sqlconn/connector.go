@@ -44,8 +44,8 @@ type Options struct {
 	Blocks bool
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
 	MaxAbandoned int
-	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows. A pooler
-	// would otherwise keep a dead server connection for it, in place of a working one.
+	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows, without
+	// waiting for Connector.SeverAbandoned.
 	CloseAbandoned bool
 	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
 	AtMostOnce bool
@@ -93,28 +93,21 @@ type Connector struct {
 	readTimeout time.Duration // of the MySQL driver, or zero
 	killing     chan struct{} // a semaphore for kill
 
-	lostAt    atomic.Int64                 // when a connection last failed during a statement, in Unix nanoseconds
-	blocked   sync.WaitGroup               // never waited for, since that could mean waiting for a frozen server
-	abandoned atomic.Pointer[atomic.Int64] // replaced by ForgetAbandoned
-	renewals  atomic.Uint64
+	lostAt   atomic.Int64           // when a connection last failed during a statement, in Unix nanoseconds
+	blocked  sync.WaitGroup         // never waited for, since that could mean waiting for a frozen server
+	cohort   atomic.Pointer[cohort] // replaced by ForgetAbandoned
+	renewals atomic.Uint64
 }
 
 // NewConnector returns a Connector. It does no I/O.
 func NewConnector(opts Options) *Connector {
 	c := &Connector{Options: opts, killing: make(chan struct{}, 1)}
-	c.abandoned.Store(new(atomic.Int64))
+	c.cohort.Store(newCohort())
 	if c.classes.Dialect = c.Dialect; c.Dialect == dialect.MySQL {
 		c.readTimeout = readTimeoutOf(c.DSN)
 	}
 	return c
 }
-
-// Abandoned returns the number of connections that are stuck in calls whose callers have returned.
-func (c *Connector) Abandoned() int { return int(c.abandoned.Load().Load()) }
-
-// ForgetAbandoned stops counting the connections that are open now towards MaxAbandoned, even if
-// they get stuck later. Dead connections must not keep the pool from a server that responds again.
-func (c *Connector) ForgetAbandoned() { c.abandoned.Store(new(atomic.Int64)) }
 
 // Renew keeps the connections that are open now from being used again. It requires InFlight.
 func (c *Connector) Renew() { c.renewals.Add(1) }
@@ -207,7 +200,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if err != nil || c.InFlight == nil {
 			return conn, err
 		}
-		return &Conn{base: conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
+		return &Conn{base: conn, pool: c, cohort: c.cohort.Load(), checked: time.Now().UnixNano()}, nil
 	}
 	if c.Abandoned() >= c.MaxAbandoned {
 		return nil, ErrHung
@@ -217,7 +210,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		conn driver.Conn
 		err  error
 	}
-	abandoned := c.abandoned.Load()
+	abandoned := &c.cohort.Load().abandoned
 	done, left := make(chan result), make(chan struct{})
 	c.blocked.Go(func() {
 		conn, err := c.Base.Connect(ctx)
@@ -241,7 +234,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if r.err != nil {
 			return nil, r.err
 		}
-		return &Conn{base: r.conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
+		return &Conn{base: r.conn, pool: c, cohort: c.cohort.Load(), checked: time.Now().UnixNano()}, nil
 	case <-ctx.Done():
 		abandoned.Add(1)
 		close(left)
@@ -254,6 +247,7 @@ func (c *Connector) Driver() driver.Driver { return c.Base.Driver() }
 
 // Close is called when the pool closes.
 func (c *Connector) Close() error {
+	c.SeverAbandoned()
 	if cl, ok := c.Base.(io.Closer); ok {
 		return cl.Close()
 	}

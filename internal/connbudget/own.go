@@ -43,6 +43,11 @@ func (b *budget) reclaim() {
 	}
 }
 
+// reclaimableLocked reports whether the urgent Share has an unused connection that reclaim may take.
+func (b *budget) reclaimableLocked() bool {
+	return b.urgent != nil && b.urgent.own != nil && !crowded()
+}
+
 // displacedLocked reports whether the lane needs c because a peak has given its slots to the links and
 // the urgent Share. An elector would otherwise queue at a full pool for each renewal.
 func (b *budget) displacedLocked(c *Conn, size int) bool {

@@ -214,7 +214,7 @@ func (s *Share) Take(ctx context.Context) (*Conn, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		b.waiting--
-		if len(b.idle) == 0 {
+		if len(b.idle) == 0 && !b.reclaimableLocked() {
 			b.neededAt = time.Now()
 		}
 	}()

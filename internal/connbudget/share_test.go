@@ -244,3 +244,24 @@ func TestBusyLaneReturnsThePoolsLastConnection(t *testing.T) {
 		conn.Close()
 	})
 }
+
+func TestLaneShrinksBesideAnUnusedUrgentConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, _ := plainPool(t, 16)
+		links, elector, runner := join(t, db), join(t, db), join(t, db)
+		for _, c := range []*connbudget.Conn{take(t, links), take(t, elector), take(t, runner)} {
+			c.Release()
+		}
+		runner.SetUrgent(true)
+		require.Equal(t, 3, db.Stats().InUse)
+
+		for range 7 {
+			time.Sleep(time.Second)
+			require.NoError(t, runner.Do(t.Context(), func(*connbudget.Conn) error { return nil }))
+			first := take(t, links)
+			take(t, elector).Release()
+			first.Release()
+		}
+		require.Equal(t, 2, db.Stats().InUse)
+	})
+}

@@ -34,7 +34,7 @@ var knownViolations = []knownViolation{
 	// One node's check still gets a connection that a request returns, so its peer seems to be the
 	// only one whose pool is full.
 	{
-		cells: `pq/full-pool`, law: laws.Honest, most: 1,
+		cells: `(pgx|pq)/full-pool(\+killed-sessions)?`, law: laws.Honest, most: 1,
 		text: `web\d was unready without a fault of its own, in [2-4] probes: 503 Service Unavailable: ` +
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},
@@ -48,6 +48,13 @@ var knownViolations = []knownViolation{
 	{
 		cells: `router-pq/idle-timeout`, law: laws.Quiet, most: 1,
 		text: `\w+ logged ".*" (without a fault|in a clean stop): WARN .*the connection was lost during the statement`,
+	},
+
+	// On a plain pool, the put is repeated. If its key then exists, the first attempt may have stored it.
+	{
+		cells: `pq/idle-timeout`, law: laws.Guest, most: 1,
+		text: `claim on web\d failed, although the event spared it: filestore: put "[^"]+": ` +
+			`the connection was lost, and the statement may have taken effect`,
 	},
 }
 

@@ -112,7 +112,7 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 	s.replay = true
 	s.lastID = at.Last
 
-	// What was fetched for the old position no longer applies, and neither does its lag.
+	// The fetched rows and the lag belong to the old position.
 	s.filled = nil
 	s.fills = nil
 	s.page = nil

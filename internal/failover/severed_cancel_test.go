@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/skip"
 )
 
 // A lateDialer imitates a link that loses the first packet of a new connection.
@@ -37,6 +38,7 @@ func (d *lateDialer) connector(dsn string) (driver.Connector, error) {
 }
 
 func TestLateCancelStopsAWriteAtAFullPooler(t *testing.T) {
+	skip.UnlessLong(t)
 	t.Parallel()
 	var link lateDialer
 	p := openPooledRouter(t, dbrouter.Config{Connector: link.connector})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -49,6 +50,7 @@ func (p pooledRouter) awaitUnhealthy(t *testing.T) {
 
 // The pooler's queue takes longer than a probe waits, but it serves everyone.
 func TestBusyPoolerServesPatientCalls(t *testing.T) {
+	skip.UnlessLong(t)
 	t.Parallel()
 	const conns = 4
 	p := openPooledRouter(t, dbrouter.Config{MaxOpenConns: conns})
@@ -77,6 +79,7 @@ func TestBusyPoolerServesPatientCalls(t *testing.T) {
 }
 
 func TestResumeAfterAbandonedCalls(t *testing.T) {
+	skip.UnlessLong(t)
 	t.Parallel()
 	const conns = 50
 	p := openPooledRouter(t, dbrouter.Config{MaxOpenConns: conns})
@@ -108,4 +111,5 @@ func TestResumeAfterAbandonedCalls(t *testing.T) {
 	delay := time.Since(resumed)
 	<-time.After(2 * time.Second)
 	t.Logf("%d clients, first success after %v, %d server logins", clients, delay, sessions()-before)
+	require.Less(t, sessions()-before, conns/2, "each client that has left the queue costs a login")
 }

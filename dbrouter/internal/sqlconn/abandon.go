@@ -1,40 +1,44 @@
 package sqlconn
 
 import (
-	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// cancelTimeout is the time that lib/pq gets to deliver its cancel request. A pooler drops the
-// request of a client that has gone.
-const cancelTimeout = 500 * time.Millisecond
+// These are the times that lib/pq gets to deliver its cancel request. A pooler drops the request of
+// a client that has gone, and a write of the program could then commit.
+const (
+	probeCancelTimeout = 500 * time.Millisecond
+	callCancelTimeout  = 5 * time.Second
+)
 
-// A cohort consists of the connections that were opened between two calls of ForgetAbandoned.
+// drainTimeout lets the calls that were in a pooler's queue get their responses when it resumes.
+const drainTimeout = time.Second
+
+// A cohort consists of the connections that were opened between two calls of SeverAll.
 type cohort struct {
-	abandoned atomic.Int64
-	severed   chan struct{} // closed by sever
-	sever     func()
+	severOne chan struct{} // holds the request of SeverOne until a connection is abandoned
+	severAll chan struct{} // closed by SeverAll
 }
 
 func newCohort() *cohort {
-	severed := make(chan struct{})
-	return &cohort{severed: severed, sever: sync.OnceFunc(func() { close(severed) })}
+	return &cohort{severOne: make(chan struct{}, 1), severAll: make(chan struct{})}
 }
 
-// Abandoned returns the number of connections that are stuck in calls whose callers have returned.
-func (c *Connector) Abandoned() int { return int(c.cohort.Load().abandoned.Load()) }
+// SeverAll closes each connection to a pooler that is open now, if a blocking driver is or gets
+// stuck on it. The pooler would keep a dead server connection for it, in place of a working one.
+// Call it when the pooler responds again. Until then, the calls may only be queued, and each client
+// that leaves the queue costs the pooler a login.
+func (c *Connector) SeverAll() { close(c.cohort.Swap(newCohort()).severAll) }
 
-// ForgetAbandoned stops counting the connections that are open now towards MaxAbandoned, even if
-// they get stuck later. Dead connections must not keep the pool from a server that responds again.
-// It implies SeverAbandoned for them.
-func (c *Connector) ForgetAbandoned() { c.cohort.Swap(newCohort()).sever() }
-
-// SeverAbandoned closes the connections to a pooler that a blocking driver is stuck on, now or
-// before the next ForgetAbandoned. The pooler would otherwise keep a dead server connection for
-// each, in place of a working one. They still count towards MaxAbandoned, because a paused pooler
-// keeps counting them too, so ForgetAbandoned must follow when the server responds.
-func (c *Connector) SeverAbandoned() { c.cohort.Load().sever() }
+// SeverOne is like SeverAll for the first connection that got stuck. It gives a silent pooler room
+// for a connection to a new server.
+func (c *Connector) SeverOne() {
+	select {
+	case c.cohort.Load().severOne <- struct{}{}:
+	default:
+	}
+}
 
 // abandon hands the driver's connection to a goroutine, which closes it.
 func (c *Conn) abandon(finished <-chan struct{}) {
@@ -42,40 +46,39 @@ func (c *Conn) abandon(finished <-chan struct{}) {
 		return
 	}
 
-	group := c.cohort
+	count := c.stuck
 	if c.dead() || c.pool.CloseAbandoned {
-		group = newCohort() // It must not keep the pool from dialing.
-		group.sever()
+		count = new(atomic.Int64) // It must not keep the pool from dialing.
 	}
-	group.abandoned.Add(1)
+	count.Add(1)
 
 	c.pool.blocked.Go(func() {
-		returned := c.awaitAbandoned(finished, group)
-		_ = c.base.Close()
-		if returned {
-			group.abandoned.Add(-1)
+		select {
+		case <-finished:
+		case <-c.severTimer(finished):
 		}
+		_ = c.base.Close()
+		<-finished
+		count.Add(-1)
 	})
 }
 
-// awaitAbandoned waits until the connection may be closed, and reports whether its call has returned.
-func (c *Conn) awaitAbandoned(finished <-chan struct{}, group *cohort) (returned bool) {
-	var severed <-chan struct{}
-	stuckAtPooler := c.pool.Pooler && c.pool.Blocks
-	if stuckAtPooler || c.pool.CloseAbandoned {
-		severed = group.severed
+// severTimer waits until it is known when to close the connection under the driver's call. It
+// returns nil if the call is to finish first.
+func (c *Conn) severTimer(finished <-chan struct{}) <-chan time.Time {
+	if c.pool.CloseAbandoned {
+		return time.After(probeCancelTimeout)
+	}
+	if !c.pool.Pooler || !c.pool.Blocks {
+		return nil
 	}
 
+	canceledBy := time.Now().Add(callCancelTimeout)
 	select {
 	case <-finished:
-		return true
-	case <-severed:
+		return nil
+	case <-c.cohort.severOne:
+	case <-c.cohort.severAll:
 	}
-
-	select {
-	case <-finished:
-		return true
-	case <-time.After(cancelTimeout):
-		return false
-	}
+	return time.After(max(time.Until(canceledBy), drainTimeout))
 }

@@ -31,7 +31,8 @@ const grace = 100 * time.Millisecond
 type Conn struct {
 	base      driver.Conn
 	pool      *Connector
-	cohort    *cohort // Connector.cohort when the connection was opened
+	stuck     *atomic.Int64 // Connector.abandoned when the connection was opened
+	cohort    *cohort       // Connector.cohort at that time
 	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned

@@ -45,7 +45,7 @@ type Options struct {
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
 	MaxAbandoned int
 	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows, without
-	// waiting for Connector.SeverAbandoned.
+	// waiting for Connector.SeverAll.
 	CloseAbandoned bool
 	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
 	AtMostOnce bool
@@ -93,21 +93,30 @@ type Connector struct {
 	readTimeout time.Duration // of the MySQL driver, or zero
 	killing     chan struct{} // a semaphore for kill
 
-	lostAt   atomic.Int64           // when a connection last failed during a statement, in Unix nanoseconds
-	blocked  sync.WaitGroup         // never waited for, since that could mean waiting for a frozen server
-	cohort   atomic.Pointer[cohort] // replaced by ForgetAbandoned
-	renewals atomic.Uint64
+	lostAt    atomic.Int64                 // when a connection last failed during a statement, in Unix nanoseconds
+	blocked   sync.WaitGroup               // never waited for, since that could mean waiting for a frozen server
+	abandoned atomic.Pointer[atomic.Int64] // replaced by ForgetAbandoned
+	cohort    atomic.Pointer[cohort]       // replaced by SeverAll
+	renewals  atomic.Uint64
 }
 
 // NewConnector returns a Connector. It does no I/O.
 func NewConnector(opts Options) *Connector {
 	c := &Connector{Options: opts, killing: make(chan struct{}, 1)}
+	c.abandoned.Store(new(atomic.Int64))
 	c.cohort.Store(newCohort())
 	if c.classes.Dialect = c.Dialect; c.Dialect == dialect.MySQL {
 		c.readTimeout = readTimeoutOf(c.DSN)
 	}
 	return c
 }
+
+// Abandoned returns the number of connections that are stuck in calls whose callers have returned.
+func (c *Connector) Abandoned() int { return int(c.abandoned.Load().Load()) }
+
+// ForgetAbandoned stops counting the connections that are open now towards MaxAbandoned, even if
+// they get stuck later. Dead connections must not keep the pool from a server that responds again.
+func (c *Connector) ForgetAbandoned() { c.abandoned.Store(new(atomic.Int64)) }
 
 // Renew keeps the connections that are open now from being used again. It requires InFlight.
 func (c *Connector) Renew() { c.renewals.Add(1) }
@@ -200,7 +209,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if err != nil || c.InFlight == nil {
 			return conn, err
 		}
-		return &Conn{base: conn, pool: c, cohort: c.cohort.Load(), checked: time.Now().UnixNano()}, nil
+		return c.newConn(conn), nil
 	}
 	if c.Abandoned() >= c.MaxAbandoned {
 		return nil, ErrHung
@@ -210,7 +219,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		conn driver.Conn
 		err  error
 	}
-	abandoned := &c.cohort.Load().abandoned
+	abandoned := c.abandoned.Load()
 	done, left := make(chan result), make(chan struct{})
 	c.blocked.Go(func() {
 		conn, err := c.Base.Connect(ctx)
@@ -234,7 +243,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if r.err != nil {
 			return nil, r.err
 		}
-		return &Conn{base: r.conn, pool: c, cohort: c.cohort.Load(), checked: time.Now().UnixNano()}, nil
+		return c.newConn(r.conn), nil
 	case <-ctx.Done():
 		abandoned.Add(1)
 		close(left)
@@ -242,12 +251,16 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 	}
 }
 
+func (c *Connector) newConn(base driver.Conn) *Conn {
+	return &Conn{base: base, pool: c, stuck: c.abandoned.Load(), cohort: c.cohort.Load(), checked: time.Now().UnixNano()}
+}
+
 // Driver returns the driver of the data source.
 func (c *Connector) Driver() driver.Driver { return c.Base.Driver() }
 
 // Close is called when the pool closes.
 func (c *Connector) Close() error {
-	c.SeverAbandoned()
+	c.SeverAll()
 	if cl, ok := c.Base.(io.Closer); ok {
 		return cl.Close()
 	}

@@ -122,12 +122,9 @@ func (s *source) probeOn(ctx context.Context, db *sql.DB, login, query time.Dura
 	inLogin := errors.Is(err, errLoginTimeout) || loginFailed(err)
 	onlyLogin := inLogin && s.timeoutCount() == 0
 	if errors.Is(err, context.DeadlineExceeded) && !onlyLogin {
-		if !s.wasSilent.Swap(true) {
-			s.conns.SeverOne()
-		}
+		s.wasSilent.Store(true)
 	} else if err == nil && !s.servers.leadsElsewhere(rep.Server) && s.wasSilent.Swap(false) {
 		s.suspectConns() // The server responds again, but perhaps only on new connections.
-		s.conns.SeverAll()
 	}
 	return rep, err
 }

@@ -27,6 +27,7 @@ func (r *Router) drain(s *source) {
 		s.stop()
 	}
 	s.db.SetMaxIdleConns(-1)
+	s.conns.Retire()
 	timeout := r.top.Load().cfg.DrainTimeout
 	r.drainMu.Lock()
 	r.draining[s] = struct{}{}

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"testing"
 	"time"
@@ -13,42 +14,44 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// A pooler keeps a connection to a lost server for as long as its client stays. If such clients
-// have the whole pool, not even a probe reaches the server's new address.
+// A pooler keeps a connection to a lost server for as long as its client stays.
 func TestAbandonedCallsLeaveThePooler(t *testing.T) {
-	const conns = 3
+	const conns = 4
 	eachPostgresDriver(t, func(t *testing.T, driver, settings string) {
-		p := startRemotePooler(t, lab.Postgres(t, 1), fmt.Sprint("default_pool_size = ", conns))
+		c := lab.Postgres(t, 1)
+		p := startRemotePooler(t, c, fmt.Sprint("default_pool_size = ", conns))
 		r := openUnstretched(t, dbrouter.Config{DriverName: driver, Pooler: true, DataSource: p.dsn("app0") + settings})
-		ctx := timing.Context(t)
-
-		var statements []func(context.Context)
-		for range conns {
-			tx, err := r.DB().BeginTx(ctx, nil)
-			require.NoError(t, err)
-			statements = append(statements, func(ctx context.Context) {
-				_, err := tx.ExecContext(ctx, "SELECT 1")
-				require.Error(t, err)
-				_ = tx.Rollback()
-			})
-		}
+		transactions := beginAll(t, r, conns-1) // One is left for the probes.
 
 		p.fabric.Drop(fmt.Sprint("tcp dport ", p.ports[0]))
-		for _, send := range statements {
-			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-			send(short)
+		for _, tx := range transactions {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			_, err := tx.ExecContext(ctx, "SELECT 1")
 			cancel()
+			require.Error(t, err)
+			_ = tx.Rollback()
 		}
 		awaitHealth(t, r, 0, false)
 
-		p.move(0)
+		c.Promote(1)
+		p.ports[0] = p.ports[1]
+		p.writeConfig()
+		execAll(t, plainPool(t, "postgres", p.dsn("pgbouncer")), "RELOAD")
+
 		awaitHealth(t, r, 0, true)
-		for range conns {
-			timing.EventuallySucceeds(t, func() error {
-				_, err := r.DB().BeginTx(ctx, nil)
-				return err
-			})
-		}
-		require.Zero(t, r.Stats().Sources[0].Frozen)
+		beginAll(t, r, conns-1)
 	})
+}
+
+// beginAll returns n transactions that are open at once.
+func beginAll(t *testing.T, r *dbrouter.Router, n int) []*sql.Tx {
+	ctx := timing.Context(t)
+	transactions := make([]*sql.Tx, n)
+	for i := range transactions {
+		timing.EventuallySucceeds(t, func() (err error) {
+			transactions[i], err = r.DB().BeginTx(ctx, nil)
+			return err
+		})
+	}
+	return transactions
 }

@@ -103,7 +103,6 @@ func TestResumeAfterAbandonedCalls(t *testing.T) {
 	}
 	wg.Wait()
 	clients, before := countClients(t, p.console), sessions()
-	require.Less(t, clients, 3*conns)
 
 	execAll(t, p.console, "RESUME")
 	resumed := time.Now()

@@ -15,30 +15,13 @@ const (
 // drainTimeout lets the calls that were in a pooler's queue get their responses when it resumes.
 const drainTimeout = time.Second
 
-// A cohort consists of the connections that were opened between two calls of SeverAll.
-type cohort struct {
-	severOne chan struct{} // holds the request of SeverOne until a connection is abandoned
-	severAll chan struct{} // closed by SeverAll
-}
-
-func newCohort() *cohort {
-	return &cohort{severOne: make(chan struct{}, 1), severAll: make(chan struct{})}
-}
-
-// SeverAll closes each connection to a pooler that is open now, if a blocking driver is or gets
-// stuck on it. The pooler would keep a dead server connection for it, in place of a working one.
-// Call it when the pooler responds again. Until then, the calls may only be queued, and each client
-// that leaves the queue costs the pooler a login.
-func (c *Connector) SeverAll() { close(c.cohort.Swap(newCohort()).severAll) }
-
-// SeverOne is like SeverAll for the first connection that got stuck. It gives a silent pooler room
-// for a connection to a new server.
-func (c *Connector) SeverOne() {
-	select {
-	case c.cohort.Load().severOne <- struct{}{}:
-	default:
-	}
-}
+// Retire closes each connection to a pooler that a blocking driver is or gets stuck on. The pooler
+// would keep a connection to the old server for it, in place of one to the new server.
+//
+// A pool that is still in service must keep such connections, because they may only be waiting. Each
+// client that leaves the queue of a pooler costs it a login, and each that leaves a blocked statement
+// adds a session on the server.
+func (c *Connector) Retire() { c.retire.Do(func() { close(c.retired) }) }
 
 // abandon hands the driver's connection to a goroutine, which closes it.
 func (c *Conn) abandon(finished <-chan struct{}) {
@@ -77,8 +60,7 @@ func (c *Conn) severTimer(finished <-chan struct{}) <-chan time.Time {
 	select {
 	case <-finished:
 		return nil
-	case <-c.cohort.severOne:
-	case <-c.cohort.severAll:
+	case <-c.pool.retired:
 	}
 	return time.After(max(time.Until(canceledBy), drainTimeout))
 }

@@ -32,7 +32,6 @@ type Conn struct {
 	base      driver.Conn
 	pool      *Connector
 	stuck     *atomic.Int64 // Connector.abandoned when the connection was opened
-	cohort    *cohort       // Connector.cohort at that time
 	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned

@@ -44,8 +44,8 @@ type Options struct {
 	Blocks bool
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
 	MaxAbandoned int
-	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows, without
-	// waiting for Connector.SeverAll.
+	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows. A pooler
+	// would otherwise keep a dead server connection for it, in place of a working one.
 	CloseAbandoned bool
 	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
 	AtMostOnce bool
@@ -96,15 +96,16 @@ type Connector struct {
 	lostAt    atomic.Int64                 // when a connection last failed during a statement, in Unix nanoseconds
 	blocked   sync.WaitGroup               // never waited for, since that could mean waiting for a frozen server
 	abandoned atomic.Pointer[atomic.Int64] // replaced by ForgetAbandoned
-	cohort    atomic.Pointer[cohort]       // replaced by SeverAll
 	renewals  atomic.Uint64
+
+	retire  sync.Once
+	retired chan struct{} // closed by Retire
 }
 
 // NewConnector returns a Connector. It does no I/O.
 func NewConnector(opts Options) *Connector {
-	c := &Connector{Options: opts, killing: make(chan struct{}, 1)}
+	c := &Connector{Options: opts, killing: make(chan struct{}, 1), retired: make(chan struct{})}
 	c.abandoned.Store(new(atomic.Int64))
-	c.cohort.Store(newCohort())
 	if c.classes.Dialect = c.Dialect; c.Dialect == dialect.MySQL {
 		c.readTimeout = readTimeoutOf(c.DSN)
 	}
@@ -209,7 +210,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if err != nil || c.InFlight == nil {
 			return conn, err
 		}
-		return c.newConn(conn), nil
+		return &Conn{base: conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
 	}
 	if c.Abandoned() >= c.MaxAbandoned {
 		return nil, ErrHung
@@ -243,7 +244,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if r.err != nil {
 			return nil, r.err
 		}
-		return c.newConn(r.conn), nil
+		return &Conn{base: r.conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
 	case <-ctx.Done():
 		abandoned.Add(1)
 		close(left)
@@ -251,16 +252,11 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 	}
 }
 
-func (c *Connector) newConn(base driver.Conn) *Conn {
-	return &Conn{base: base, pool: c, stuck: c.abandoned.Load(), cohort: c.cohort.Load(), checked: time.Now().UnixNano()}
-}
-
 // Driver returns the driver of the data source.
 func (c *Connector) Driver() driver.Driver { return c.Base.Driver() }
 
 // Close is called when the pool closes.
 func (c *Connector) Close() error {
-	c.SeverAll()
 	if cl, ok := c.Base.(io.Closer); ok {
 		return cl.Close()
 	}

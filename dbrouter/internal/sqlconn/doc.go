@@ -8,7 +8,7 @@
 //	reading    Rows are open, and another statement fails unless they can be set aside.
 //	discarded  Its session has changed or ended. The pool closes it when its user is done.
 //	abandoned  A call has outlasted its context. A goroutine owns the driver's connection and closes
-//	           it when the driver returns, or after Connector.SeverAll. Other calls fail.
+//	           it when the driver returns, or after Connector.Retire. Other calls fail.
 //	dead       Its watchdog has canceled a call that was found to be lost. It starts no other.
 //
 // A connection moves between ready and reading, and never returns from the last three states.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // operate does to three running servers what an operator does, with the commands.
@@ -20,6 +22,10 @@ func operate(t *testing.T, servers []*process) {
 		require.Equal(t, code, got, "%v:\n%s%s", args, out, stderr)
 		return out + stderr
 	}
+
+	// A runner reads the schedules for its statistics only every few seconds.
+	timing.Eventually(t, func() bool { return strings.Contains(chat(0, "jobs"), "retention") })
+
 	for _, c := range []struct {
 		args string
 		want []string

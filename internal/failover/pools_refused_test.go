@@ -137,7 +137,8 @@ func TestPoolOnAFullServerStopsNoWork(t *testing.T) {
 }
 
 func TestPoolKeepsMutexesWhileTheBackgroundPoolIsRefused(t *testing.T) {
-	onSetups(t, "pgx libpq mysql", 0, func(t *testing.T, s *site) {
+	onSetups(t, "pgx libpq mysql routers mysql-routers", 0, func(t *testing.T, s *site) {
+		s.masterWait = time.Hour
 		ctx := timing.Context(t)
 		background := s.route()
 		app := s.worker(s.dsn, background.dsn, nil)

@@ -44,6 +44,8 @@ var poolSetups = map[string]poolSetup{
 
 // A site is the database of a setup.
 type site struct {
+	masterWait time.Duration // of its routers, or 0 for the default
+
 	poolSetup
 	t       *testing.T
 	dsn     string // of the first server
@@ -110,6 +112,7 @@ func (s *site) pool(dsn string, size int) *sql.DB {
 	switch {
 	case s.router:
 		cfg := dbrouter.Config{DriverName: s.driver, DataSource: dsn, MaxOpenConns: size, Logger: s.logger()}
+		cfg.MasterWait = s.masterWait
 		router, err := dbrouter.Open(timing.Context(t), cfg)
 		require.NoError(t, err)
 		t.Cleanup(func() { router.Close() })

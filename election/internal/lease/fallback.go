@@ -24,26 +24,56 @@ func (s *Store) onProgramPool(ctx context.Context) (*Store, context.Context) {
 	return other, connbudget.OnProgramPool(ctx)
 }
 
-// renewOnEitherPool is like renewAll, but tries the program's pool after a failure, unless that is busy.
+// onlyBackgroundIsRefused reports whether a router knows that the background pool is refused, and
+// nothing speaks against the program's pool. That router does not fail a statement, but lets it wait
+// for a master, which takes longer than a lease lasts.
+func (s *Store) onlyBackgroundIsRefused() bool {
+	return isRefused(connbudget.BackgroundOf(s.DB)) && !isRefused(s.DB) && !s.programPoolIsBusy()
+}
+
+func isRefused(db any) bool {
+	router := connbudget.RouterOf(db)
+	if router == nil {
+		return false
+	}
+	_, err := router.MasterFault()
+	return err != nil
+}
+
+func (s *Store) programPoolIsBusy() bool { return connbudget.Pool{DB: s.DB}.Busy() }
+
+// renewOnEitherPool is like renewAll, but uses the program's pool if the other fails, unless it is busy.
 func (s *Store) renewOnEitherPool(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
+	if s.onlyBackgroundIsRefused() {
+		if results, err := s.renewOnProgramPool(ctx, grants, single); err == nil {
+			return results, nil
+		}
+		return s.renewAll(ctx, grants, single)
+	}
+
 	results, err := s.renewAll(ctx, grants, single)
-	if err == nil || ctx.Err() != nil || !connbudget.HasBackground(s.DB) {
+	if err == nil || ctx.Err() != nil || !connbudget.HasBackground(s.DB) || s.programPoolIsBusy() {
 		return results, err
 	}
 
-	other, ctx := s.onProgramPool(ctx)
-	if other.pin.pool.Busy() {
+	results, otherErr := s.renewOnProgramPool(ctx, grants, single)
+	if otherErr != nil {
 		return nil, err
 	}
+	return results, nil
+}
+
+func (s *Store) renewOnProgramPool(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
+	other, ctx := s.onProgramPool(ctx)
 
 	// As one task, the late renewals of all mutexes park at most two of the program's connections.
 	other.pin.pool.Part = "mutexes"
 	ctx, cancel := cpulag.WithTimeout(connbudget.WithTask(ctx, "renew"), s.Timeout(fallbackTimeout))
 	defer cancel()
+	return other.renewAll(ctx, grants, single)
+}
 
-	results, otherErr := other.renewAll(ctx, grants, single)
-	if otherErr != nil {
-		return nil, err
-	}
-	return results, nil
+func (g *Grant) releaseOnProgramPool(ctx context.Context) error {
+	s, ctx := g.Store.onProgramPool(ctx)
+	return s.Release(ctx, g.Term, g.Holder, "")
 }

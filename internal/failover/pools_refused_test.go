@@ -2,10 +2,13 @@ package failover_test
 
 import (
 	"context"
+	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/election"
@@ -155,14 +158,20 @@ func TestPoolKeepsMutexesWhileTheBackgroundPoolIsRefused(t *testing.T) {
 		}
 		beats := func() int64 { return number(`SELECT min(beat) FROM nines_lease_beats WHERE`) }
 
-		first := lock("report-1")
+		var locks []*election.Lock
+		for i := range 100 {
+			locks = append(locks, lock(fmt.Sprint("report-", i)))
+		}
 		background.Close()
 		awaitCalls(t, 3, beats)
-		second := lock("report-2")
+		locks = append(locks, lock("report-late"))
 		awaitCalls(t, 3, beats)
 
-		require.NoError(t, first.Unlock(ctx))
-		require.NoError(t, second.Unlock(ctx))
+		var burst sync.WaitGroup
+		for _, held := range locks {
+			burst.Go(func() { assert.NoError(t, held.Unlock(ctx)) })
+		}
+		burst.Wait()
 		require.Zero(t, number(`SELECT count(*) FROM nines_lease_beats WHERE holder<>'' AND`))
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/nines-go/nines/internal/cpulag"
 )
 
-// fallbackTimeout bounds a renewal on the program's pool, which delays the next one on the other pool.
+// fallbackTimeout bounds a batch on the program's pool, which delays the next one on the other pool.
 const fallbackTimeout = 300 * time.Millisecond
 
 // onProgramPool returns a Store and a context for a statement that has failed on the background pool.
@@ -45,7 +45,7 @@ func (s *Store) programPoolIsBusy() bool { return connbudget.Pool{DB: s.DB}.Busy
 // renewOnEitherPool is like renewAll, but uses the program's pool if the other fails, unless it is busy.
 func (s *Store) renewOnEitherPool(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
 	if s.onlyBackgroundIsRefused() {
-		if results, err := s.renewOnProgramPool(ctx, grants, single); err == nil {
+		if results, err := s.writeOnProgramPool(ctx, grants, single, (*Store).renewAll); err == nil {
 			return results, nil
 		}
 		return s.renewAll(ctx, grants, single)
@@ -56,21 +56,31 @@ func (s *Store) renewOnEitherPool(ctx context.Context, grants []*Grant, single b
 		return results, err
 	}
 
-	results, otherErr := s.renewOnProgramPool(ctx, grants, single)
+	results, otherErr := s.writeOnProgramPool(ctx, grants, single, (*Store).renewAll)
 	if otherErr != nil {
 		return nil, err
 	}
 	return results, nil
 }
 
-func (s *Store) renewOnProgramPool(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
+// releaseOnEitherPool is like releaseAll, but begins with the program's pool if the other is refused.
+func (s *Store) releaseOnEitherPool(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
+	if s.onlyBackgroundIsRefused() {
+		if results, err := s.writeOnProgramPool(ctx, grants, single, (*Store).releaseAll); err == nil {
+			return results, nil
+		}
+	}
+	return s.releaseAll(ctx, grants, single)
+}
+
+func (s *Store) writeOnProgramPool(ctx context.Context, grants []*Grant, single bool, update batchFunc) ([]outcome, error) {
 	other, ctx := s.onProgramPool(ctx)
 
 	// As one task, the late renewals of all mutexes park at most two of the program's connections.
 	other.pin.pool.Part = "mutexes"
 	ctx, cancel := cpulag.WithTimeout(connbudget.WithTask(ctx, "renew"), s.Timeout(fallbackTimeout))
 	defer cancel()
-	return other.renewAll(ctx, grants, single)
+	return update(other, ctx, grants, single)
 }
 
 func (g *Grant) releaseOnProgramPool(ctx context.Context) error {

@@ -105,10 +105,6 @@ func (g *Grant) Keep(ctx context.Context, valid func() bool, report func(sent co
 
 // Release frees the mutex. The context of Keep must have ended.
 func (g *Grant) Release(ctx context.Context) error {
-	if g.Store.onlyBackgroundIsRefused() && g.releaseOnProgramPool(ctx) == nil {
-		return nil
-	}
-
 	err := g.renewer.release(ctx, g)
 	if err == nil || ctx.Err() != nil || !connbudget.HasBackground(g.Store.DB) {
 		return err

@@ -275,7 +275,7 @@ func (w *renewer) releaseBatch(batch []*release) {
 
 	ctx, cancel := context.WithTimeout(statementBounds(first.ctx, grants))
 	defer cancel()
-	results, err := w.write(ctx, grants, (*Store).releaseAll)
+	results, err := w.write(ctx, grants, (*Store).releaseOnEitherPool)
 	for i, r := range batch {
 		if err == nil && results[i] == skipped {
 			r.done <- errRowLocked

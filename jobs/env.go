@@ -150,7 +150,10 @@ func (e *env) loopUnless(
 			return
 		}
 		if err != nil {
-			e.reportError(op, err)
+			// InnoDB can report a deadlock in any lock order, so only a repeated failure is a fault.
+			if failed > 0 || !dialect.Is(err, dialect.Deadlock) {
+				e.reportError(op, err)
+			}
 			if backoff.Sleep(ctx, backoff.Delay(failed, 50*time.Millisecond, time.Second)) != nil {
 				return
 			}

@@ -3,12 +3,14 @@ package jobs_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -75,4 +77,27 @@ func TestCheckTestsAgainWhatAStepHasFound(t *testing.T) {
 	b.exec(`CREATE INDEX nines_jobs_kind ON nines_jobs (queue, kind, priority, run_us, id) WHERE state+0=1`)
 	require.NoError(t, r.Cancel(t.Context(), unserved))
 	require.NotRegexp(t, "was lost|lacks indexes|no node takes them", r.Check(t.Context()).Error())
+}
+
+// A trigger imitates the deadlocks, which InnoDB reports only by chance.
+func TestOnlyRepeatedDeadlocksAreFaults(t *testing.T) {
+	t.Parallel()
+	for deadlocks, faults := range map[int]int64{1: 0, 3: 2} {
+		b := &testbed{t: t}
+		b.driver, b.dsn = lab.Database(t) // No other test may inherit the trigger.
+		r := b.runner(nil)
+		addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
+		id := b.put(r, "", nil)
+		b.exec(`CREATE SEQUENCE claims`)
+		b.exec(`CREATE FUNCTION imitate_deadlock() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			IF nextval('claims')<=` + strconv.Itoa(deadlocks) + ` THEN RAISE deadlock_detected; END IF;
+			RETURN NEW; END $$`)
+		b.exec(`CREATE TRIGGER deadlock BEFORE UPDATE ON nines_jobs FOR EACH ROW
+			WHEN (NEW.attempt>OLD.attempt) EXECUTE FUNCTION imitate_deadlock()`)
+
+		b.run(r)
+		b.awaitState(r, id, "succeeded")
+
+		require.Equal(t, faults, r.Stats().Faults, "after %d deadlocks", deadlocks)
+	}
 }

@@ -37,7 +37,7 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 		ctx, cancel := d.cleanupContext()
 		defer cancel()
 		err := d.sweeper.deleteChunks(ctx, sweepBatch, version)
-		if err != nil {
+		if err != nil && ctx.Err() != context.Canceled { // Close leaves the rest to the sweep.
 			d.sweeper.warn(err)
 		}
 		stopWaiting()

@@ -56,6 +56,20 @@ var knownViolations = []knownViolation{
 		text: `claim on web\d failed, although the event spared it: filestore: put "[^"]+": ` +
 			`the connection was lost, and the statement may have taken effect`,
 	},
+
+	// The idle timeout is also in force before and after the event, so a statement can cross the
+	// server's notice then.
+	{
+		cells: `(one-pool-)?mysql/idle-timeout`, law: laws.Quiet, most: 1,
+		text: `\w+ logged ".*" (without a fault|in a clean stop): WARN .*commands out of sync\. You can't run this command now`,
+	},
+
+	// MySQL's driver cannot interrupt a commit or a rollback on a connection that has gone silent.
+	{
+		cells: `(one-pool-)?mysql/(silence|lost-host)(\+.*)?`, law: laws.Guest, most: 2,
+		text: `the library has kept (1 connections on \w+ after its stop|` +
+			`5 connections of all pools on \w+, and reserves only 4)`,
+	},
 }
 
 func matchesWhole(pattern, text string) bool {

@@ -150,8 +150,9 @@ func (e *env) loopUnless(
 			return
 		}
 		if err != nil {
-			// InnoDB can report a deadlock in any lock order, so only a repeated failure is a fault.
-			if failed > 0 || !dialect.Is(err, dialect.Deadlock) {
+			if failed == 0 && dialect.Is(err, dialect.Deadlock) {
+				e.reportDeadlock(op, err)
+			} else {
 				e.reportError(op, err)
 			}
 			if backoff.Sleep(ctx, backoff.Delay(failed, 50*time.Millisecond, time.Second)) != nil {

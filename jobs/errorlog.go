@@ -41,6 +41,14 @@ func (f *errorLog) add(op string, err error, permanent bool) (first bool) {
 	return first
 }
 
+// countOnly records an error that Check does not report.
+func (f *errorLog) countOnly() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.count++
+	f.lastAt = time.Now()
+}
+
 // clear records that an operation has succeeded.
 func (f *errorLog) clear(op string) {
 	f.mu.Lock()
@@ -84,6 +92,13 @@ func (e *env) reportError(op string, err error) {
 	} else {
 		e.log.Debug("jobs: database operation failed again", "doing", op, "error", err)
 	}
+}
+
+// reportDeadlock counts the deadlock of an operation that is about to be repeated. InnoDB can report
+// one in any lock order, so it deserves no warning.
+func (e *env) reportDeadlock(op string, err error) {
+	e.dbErrors.countOnly()
+	e.log.Debug("jobs: database operation is repeated after a deadlock", "doing", op, "error", err)
 }
 
 // explainTimeout adds the likely cause to a timeout of background work if its pool is exhausted.

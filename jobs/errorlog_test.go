@@ -3,6 +3,7 @@ package jobs_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strconv"
 	"strings"
 	"testing"
@@ -80,12 +81,13 @@ func TestCheckTestsAgainWhatAStepHasFound(t *testing.T) {
 }
 
 // A trigger imitates the deadlocks, which InnoDB reports only by chance.
-func TestOnlyRepeatedDeadlocksAreFaults(t *testing.T) {
+func TestOnlyRepeatedDeadlocksWarn(t *testing.T) {
 	t.Parallel()
-	for deadlocks, faults := range map[int]int64{1: 0, 3: 2} {
+	for deadlocks, warnings := range map[int]int{1: 0, 3: 1} {
 		b := &testbed{t: t}
 		b.driver, b.dsn = lab.Database(t) // No other test may inherit the trigger.
-		r := b.runner(nil)
+		var log strings.Builder
+		r := b.runner(func(cfg *jobs.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
 		id := b.put(r, "", nil)
 		b.exec(`CREATE SEQUENCE claims`)
@@ -95,9 +97,11 @@ func TestOnlyRepeatedDeadlocksAreFaults(t *testing.T) {
 		b.exec(`CREATE TRIGGER deadlock BEFORE UPDATE ON nines_jobs FOR EACH ROW
 			WHEN (NEW.attempt>OLD.attempt) EXECUTE FUNCTION imitate_deadlock()`)
 
-		b.run(r)
+		stop := b.run(r)
 		b.awaitState(r, id, "succeeded")
+		stop()
 
-		require.Equal(t, faults, r.Stats().Faults, "after %d deadlocks", deadlocks)
+		require.EqualValues(t, deadlocks, r.Stats().Faults)
+		require.Equal(t, warnings, strings.Count(log.String(), "database operation failed"), log.String())
 	}
 }

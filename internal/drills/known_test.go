@@ -66,9 +66,12 @@ var knownViolations = []knownViolation{
 
 	// MySQL's driver cannot interrupt a commit or a rollback on a connection that has gone silent.
 	{
-		cells: `(one-pool-)?mysql/(silence|lost-host)(\+.*)?`, law: laws.Guest, most: 2,
-		text: `the library has kept (1 connections on \w+ after its stop|` +
-			`5 connections of all pools on \w+, and reserves only 4)`,
+		cells: `(one-pool-)?mysql/(silence|lost-host)`, law: laws.Guest, most: 1,
+		text: `the library has kept 1 connections on \w+ after its stop`,
+	},
+	{
+		cells: `(one-pool-)?mysql/(silence|lost-host)`, law: laws.Guest, most: 1,
+		text: `the library has kept 5 connections of all pools on \w+, and reserves only 4`,
 	},
 }
 

@@ -93,7 +93,21 @@ func (p *process) serve(handler http.Handler) {
 	running, shutDown := context.WithCancel(p.alive)
 	ended, end := context.WithCancel(context.Background())
 	p.shutDown, p.ended = shutDown, ended
-	go func() { defer end(); p.err = p.app.Run(running, cfg) }()
+	go func() { defer end(); p.err = p.app.Run(runContext{running, p.alive}, cfg) }()
+}
+
+// A runContext is a child of alive that reports its end no later than alive does. Children end one
+// after another, so Run could otherwise take a part's failure in a crash as a reason to shut down.
+type runContext struct {
+	context.Context
+	alive context.Context
+}
+
+func (c runContext) Err() error {
+	if c.alive.Err() != nil {
+		<-c.Done()
+	}
+	return c.Context.Err()
 }
 
 // cancelJobs ends a shutdown's wait for jobs.

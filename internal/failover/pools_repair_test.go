@@ -2,6 +2,7 @@ package failover_test
 
 import (
 	"context"
+	"database/sql"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -75,6 +76,39 @@ func TestPoolLosesAConnectionThatReturnsLateBelowOthers(t *testing.T) {
 	require.NoError(t, top.Close())
 	promptly(t, 2*time.Second, "all connections take writes", func() bool {
 		return onConns(ctx, db, appConns, emptyWrite) == nil
+	})
+}
+
+// The only old connection is in use during the first sweep, and the pool grows before it returns.
+func TestPoolLosesAConnectionThatNoSweepHasMet(t *testing.T) {
+	onSetups(t, "libpq pgx mysql", 1, func(t *testing.T, s *site) {
+		ctx := timing.Context(t)
+		name := s.route()
+		db := s.worker(name.dsn, name.dsn, nil).DB()
+		require.NoError(t, onConns(ctx, db, 1, `CREATE TABLE sales (n int)`))
+		s.switchOver()
+		time.Sleep(3 * time.Second) // A test finds the read-only server, but no successor.
+
+		stale, err := db.Conn(ctx)
+		require.NoError(t, err)
+		db.SetMaxIdleConns(0)
+		name.SetTarget(s.servers.Addr(1))
+		db.SetMaxIdleConns(appConns)
+		time.Sleep(3 * time.Second)
+
+		conns := []*sql.Conn{stale}
+		for len(conns) < appConns {
+			conn, err := db.Conn(ctx)
+			require.NoError(t, err)
+			conns = append(conns, conn)
+		}
+		for _, conn := range conns {
+			require.NoError(t, conn.Close())
+		}
+
+		promptly(t, 3*time.Second, "all connections take writes", func() bool {
+			return onConns(ctx, db, appConns, emptyWrite) == nil
+		})
 	})
 }
 

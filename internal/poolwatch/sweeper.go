@@ -49,6 +49,9 @@ type sweeper struct {
 
 	// incomplete is set from a read-only connection until a sweep has missed none that was in use.
 	incomplete bool
+	// demoted is set if the old master was seen as a read-only server. Even a complete sweep can
+	// then have missed a connection, which the program took while that began.
+	demoted bool
 
 	// suspects is the number of connections that were open when the sweeps began. The program opens
 	// more while a sweep holds the idle ones, so the pool would keep growing if each took them all.
@@ -273,6 +276,7 @@ func (s *sweeper) visit(ctx, waiting context.Context, seen *roles, queues bool) 
 func (s *sweeper) width(first server) (n int, queues bool) {
 	stats := s.pool.Stats()
 	metReadOnly := first.readOnly || s.mixed
+	small := stats.MaxOpenConnections > 0 && stats.MaxOpenConnections <= maxOpened
 
 	switch {
 	case s.hidesIdle && metReadOnly, s.mixed && s.pool.Busy():
@@ -281,7 +285,7 @@ func (s *sweeper) width(first server) (n int, queues bool) {
 		return connbudget.Size(s.pool.DB), true
 	case first.readOnly:
 		return stats.Idle + 1, false
-	case s.incomplete && stats.MaxOpenConnections > 0 && stats.MaxOpenConnections <= maxOpened:
+	case small && (s.incomplete || s.demoted):
 		return stats.Idle, false // It cannot grow much, and an old connection may lie below all new ones.
 	}
 	return min(stats.Idle, s.suspects), false

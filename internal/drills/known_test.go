@@ -39,6 +39,12 @@ var knownViolations = []knownViolation{
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},
 
+	// A node that leaves the polls to an older one tries itself after 10 s, and then waits 10 s.
+	{
+		cells: `one-pool-(pgx|mysql)/full-pool`, law: laws.Honest, most: 1,
+		text: `outbox on web\d made no progress for 2[0-4]\.\d s, but the check "outbox and sockets" passed`,
+	},
+
 	// A statement crosses the server's notice that it closes the session. lib/pq reports that like any
 	// lost connection, so the router cannot know that a repetition is safe.
 	{

@@ -1,6 +1,7 @@
 package wsfanout_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -17,6 +18,10 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 )
+
+// letters returns a payload of n bytes. JSON would escape each zero, which is very slow under the
+// race detector.
+func letters(n int) []byte { return bytes.Repeat([]byte("x"), n) }
 
 // narrowPair starts two hubs on real nodes. Their simulated network carries 256 KiB in 50 ms.
 func narrowPair(t *testing.T) (a, b *wsfanout.Hub) {
@@ -41,7 +46,7 @@ func narrowPair(t *testing.T) (a, b *wsfanout.Hub) {
 
 // Each peak offers 60 MB in three seconds to a link that needs twelve for them.
 func TestOtherTopicsResumeAfterAFlood(t *testing.T) {
-	data := make([]byte, 100_000)
+	data := letters(100_000)
 	for name, send := range map[string]func(context.Context, *wsfanout.Hub, string){
 		"sync": func(ctx context.Context, h *wsfanout.Hub, topic string) { h.Publish(ctx, topic, data, nil) },
 		"no deadline": func(ctx context.Context, h *wsfanout.Hub, topic string) {
@@ -112,7 +117,7 @@ func TestBurstsOfEphemeralsArrive(t *testing.T) {
 			time.Sleep(time.Second)
 
 			for topic := range subs {
-				_, err := a.Publish(ctx, topic, make([]byte, 100_000), &wsfanout.PublishOptions{Ephemeral: true})
+				_, err := a.Publish(ctx, topic, letters(100_000), &wsfanout.PublishOptions{Ephemeral: true})
 				require.NoError(t, err)
 			}
 			readers.Wait()
@@ -124,7 +129,7 @@ func TestBurstsOfEphemeralsArrive(t *testing.T) {
 func abandonMany(t *testing.T, hub *wsfanout.Hub, topic string) {
 	for range 200 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-		_, err := hub.Publish(ctx, topic, make([]byte, 100_000), nil)
+		_, err := hub.Publish(ctx, topic, letters(100_000), nil)
 		cancel()
 		require.ErrorIs(t, err, wsfanout.ErrUncertain)
 	}
@@ -174,7 +179,7 @@ func TestStalledPeerDoesNotStopTheTopicsOfOthers(t *testing.T) {
 		working := func() (topics []int) {
 			for i := range 20 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-				if _, err := hub.Publish(ctx, fmt.Sprint("other", i), make([]byte, 50_000), nil); err == nil {
+				if _, err := hub.Publish(ctx, fmt.Sprint("other", i), letters(50_000), nil); err == nil {
 					topics = append(topics, i)
 				}
 				cancel()

@@ -53,7 +53,7 @@ func stalledThird(t *testing.T) (hub *wsfanout.Hub, healthy string) {
 func publishWithin(hub *wsfanout.Hub, topic string, size int, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	_, err := hub.Publish(ctx, topic, make([]byte, size), nil)
+	_, err := hub.Publish(ctx, topic, letters(size), nil)
 	return err
 }
 
@@ -85,7 +85,7 @@ func TestTimeoutsAtAStalledPeerDoNotThrottleHealthyTopics(t *testing.T) {
 
 		batch := make([]wsfanout.Publication, 200)
 		for i := range batch {
-			batch[i] = wsfanout.Publication{Topic: healthy, Data: make([]byte, 10_000)}
+			batch[i] = wsfanout.Publication{Topic: healthy, Data: letters(10_000)}
 		}
 		began := time.Now()
 		_, err := hub.PublishBatch(t.Context(), batch)
@@ -120,7 +120,7 @@ func TestFewEphemeralsArriveBesideAnImport(t *testing.T) {
 		send := func(n int) {
 			for range n {
 				topic := fmt.Sprint("board", sent%boards)
-				_, err := a.Publish(t.Context(), topic, make([]byte, 10_000), &wsfanout.PublishOptions{Ephemeral: true})
+				_, err := a.Publish(t.Context(), topic, letters(10_000), &wsfanout.PublishOptions{Ephemeral: true})
 				require.NoError(t, err)
 				sent++
 				time.Sleep(20 * time.Millisecond)
@@ -130,7 +130,7 @@ func TestFewEphemeralsArriveBesideAnImport(t *testing.T) {
 
 		batch := make([]wsfanout.Publication, 300)
 		for i := range batch {
-			batch[i] = wsfanout.Publication{Topic: fmt.Sprint("room", i), Data: make([]byte, 100_000)}
+			batch[i] = wsfanout.Publication{Topic: fmt.Sprint("room", i), Data: letters(100_000)}
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() {

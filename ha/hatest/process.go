@@ -98,6 +98,7 @@ func (p *process) serve(handler http.Handler) {
 
 // A runContext is a child of alive that reports its end no later than alive does. Children end one
 // after another, so Run could otherwise take a part's failure in a crash as a reason to shut down.
+// Run uses context.Cause, which calls Err first.
 type runContext struct {
 	context.Context
 	alive context.Context

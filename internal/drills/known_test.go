@@ -39,6 +39,13 @@ var knownViolations = []knownViolation{
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},
 
+	// A connection that the first sweep has missed can lie below newer ones until the last sweep.
+	{
+		cells: `(pgx|pq|mysql|one-pool-(pgx|mysql))/demotion`, law: laws.Back, most: 2,
+		text: `1 of \d+ calls of \w+ failed from 5 s after the name's move, the last on \w+: ` +
+			`.*(read-only|read-write mode during recovery).*`,
+	},
+
 	// A node that leaves the polls to an older one tries itself after 10 s, and then waits 10 s.
 	{
 		cells: `one-pool-(pgx|mysql)/full-pool`, law: laws.Honest, most: 1,

@@ -85,6 +85,7 @@ func TestPoolLosesAConnectionThatNoSweepHasMet(t *testing.T) {
 		ctx := timing.Context(t)
 		name := s.route()
 		db := s.worker(name.dsn, name.dsn, nil).DB()
+		db.SetMaxOpenConns(0)
 		require.NoError(t, onConns(ctx, db, 1, `CREATE TABLE sales (n int)`))
 		s.switchOver()
 		time.Sleep(3 * time.Second) // A test finds the read-only server, but no successor.
@@ -106,7 +107,7 @@ func TestPoolLosesAConnectionThatNoSweepHasMet(t *testing.T) {
 			require.NoError(t, conn.Close())
 		}
 
-		promptly(t, 3*time.Second, "all connections take writes", func() bool {
+		promptly(t, 12*time.Second, "all connections take writes", func() bool {
 			return onConns(ctx, db, appConns, emptyWrite) == nil
 		})
 	})

@@ -2,6 +2,7 @@ package poolwatch
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"slices"
 	"sync"
@@ -38,6 +39,8 @@ type server struct {
 	readOnly bool
 }
 
+func (s server) isReadOnly() bool { return s.readOnly }
+
 // A sweeper moves one pool off a read-only server.
 type sweeper struct {
 	pool   connbudget.Pool
@@ -49,9 +52,6 @@ type sweeper struct {
 
 	// incomplete is set from a read-only connection until a sweep has missed none that was in use.
 	incomplete bool
-	// demoted is set if the old master was seen as a read-only server. Even a complete sweep can
-	// then have missed a connection, which the program took while that began.
-	demoted bool
 
 	// suspects is the number of connections that were open when the sweeps began. The program opens
 	// more while a sweep holds the idle ones, so the pool would keep growing if each took them all.
@@ -143,19 +143,18 @@ func (s *sweeper) search(ctx context.Context, first server) []server {
 	atLimit := before.MaxOpenConnections > 0 && before.OpenConnections >= before.MaxOpenConnections
 	needsRoom := atLimit || s.hidesIdle
 	if needsRoom && !s.failed {
-		s.closeReadOnly(ctx, 1)
+		s.closeIf(ctx, 1, server.isReadOnly)
 	}
 
 	found := s.sweep(ctx, first)
 	if !s.mixed && !s.failed {
-		after := s.pool.Stats()
-		s.closeReadOnly(ctx, min(after.Idle, after.OpenConnections-before.OpenConnections))
+		s.closeIf(ctx, s.surplus(before), server.isReadOnly)
 	}
 	return found
 }
 
-// closeReadOnly takes a connection n times, and closes it if it is read-only.
-func (s *sweeper) closeReadOnly(ctx context.Context, n int) {
+// closeIf takes a connection n times, and closes it if its server is unwanted.
+func (s *sweeper) closeIf(ctx context.Context, n int, unwanted func(server) bool) {
 	waiting, cancel := cpulag.WithTimeout(ctx, testTimeout)
 	defer cancel()
 
@@ -164,7 +163,7 @@ func (s *sweeper) closeReadOnly(ctx context.Context, n int) {
 		if c == nil {
 			return
 		}
-		if found.readOnly {
+		if unwanted(found) {
 			c.Spoil()
 		}
 		c.Release()
@@ -218,6 +217,23 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 		s.incomplete = false
 	}
 	return found
+}
+
+// finish ends a series of sweeps. If the pool has grown, an old connection may lie below those that
+// they took. A last sweep then takes all, and leaves the pool no larger than it was.
+func (s *sweeper) finish(ctx context.Context, first server) {
+	if before := s.pool.Stats(); 0 < s.suspects && s.suspects < before.Idle {
+		s.suspects = before.Idle
+		s.sweep(ctx, first)
+		s.closeIf(ctx, s.surplus(before), func(server) bool { return true })
+	}
+	s.suspects = 0
+}
+
+// surplus returns the number of idle connections by which the pool has grown.
+func (s *sweeper) surplus(before sql.DBStats) int {
+	now := s.pool.Stats()
+	return min(now.Idle, now.OpenConnections-before.OpenConnections)
 }
 
 // roles records which kinds of server a sweep has met.
@@ -276,7 +292,6 @@ func (s *sweeper) visit(ctx, waiting context.Context, seen *roles, queues bool) 
 func (s *sweeper) width(first server) (n int, queues bool) {
 	stats := s.pool.Stats()
 	metReadOnly := first.readOnly || s.mixed
-	small := stats.MaxOpenConnections > 0 && stats.MaxOpenConnections <= maxOpened
 
 	switch {
 	case s.hidesIdle && metReadOnly, s.mixed && s.pool.Busy():
@@ -285,7 +300,7 @@ func (s *sweeper) width(first server) (n int, queues bool) {
 		return connbudget.Size(s.pool.DB), true
 	case first.readOnly:
 		return stats.Idle + 1, false
-	case small && (s.incomplete || s.demoted):
+	case s.incomplete && stats.MaxOpenConnections > 0 && stats.MaxOpenConnections <= maxOpened:
 		return stats.Idle, false // It cannot grow much, and an old connection may lie below all new ones.
 	}
 	return min(stats.Idle, s.suspects), false

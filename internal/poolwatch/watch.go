@@ -16,8 +16,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -116,11 +114,13 @@ func (w *watch) round(ctx context.Context) error {
 		return w.findMaster(ctx, first)
 	}
 	if !w.sweeping() {
-		w.endSweeps()
+		w.program.finish(ctx, first)
+		if w.background != nil {
+			w.background.suspects = 0
+		}
 		return nil
 	}
 
-	w.program.demoted = w.knowsReadOnly()
 	for _, s := range w.program.sweep(ctx, first) {
 		w.note(s)
 	}
@@ -179,29 +179,10 @@ func (w *watch) backgroundMaster(ctx context.Context) (_ server, ok bool) {
 
 // note starts the sweeps if s has become a master. A name for several masters does so once for each.
 func (w *watch) note(s server) {
-	isNew := !s.readOnly && !w.masters[s.id] && len(w.masters) > 0
+	if !s.readOnly && !w.masters[s.id] && len(w.masters) > 0 {
+		w.sweepUntil = time.Now().Add(sweepTime)
+	}
 	w.masters[s.id] = !s.readOnly
-	if !isNew {
-		return
-	}
-
-	w.sweepUntil = time.Now().Add(sweepTime)
-	if w.knowsReadOnly() {
-		w.program.incomplete = true // Its last connections may be in use during the first sweep.
-	}
-}
-
-func (w *watch) knowsReadOnly() bool {
-	return slices.Contains(slices.Collect(maps.Values(w.masters)), false)
-}
-
-// endSweeps forgets what concerned only the last change of master.
-func (w *watch) endSweeps() {
-	maps.DeleteFunc(w.masters, func(_ string, takesWrites bool) bool { return !takesWrites })
-	w.program.suspects = 0
-	if w.background != nil {
-		w.background.suspects = 0
-	}
 }
 
 // publish passes the standing of db to the parts.

@@ -107,7 +107,8 @@ func TestPoolLosesAConnectionThatNoSweepHasMet(t *testing.T) {
 			require.NoError(t, conn.Close())
 		}
 
-		promptly(t, 12*time.Second, "all connections take writes", func() bool {
+		time.Sleep(12 * time.Second) // A call of the test could hide the connection from the last sweep.
+		promptly(t, 2*time.Second, "all connections take writes", func() bool {
 			return onConns(ctx, db, appConns, emptyWrite) == nil
 		})
 	})

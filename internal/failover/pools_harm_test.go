@@ -317,3 +317,25 @@ func TestPoolDoesNotGrowAfterASwitchover(t *testing.T) {
 		require.LessOrEqual(t, pool.Stats().OpenConnections, 8, "three readers need three connections")
 	})
 }
+
+// A full server would refuse the logins.
+func TestPoolThatGrowsAfterAFailoverNeedsNoFurtherLogin(t *testing.T) {
+	onSetups(t, "libpq", 1, func(t *testing.T, s *site) {
+		name := s.route()
+		pool := s.pool(name.dsn, 100)
+		app, _ := s.workerOn(pool)
+
+		s.servers.Replayed()
+		s.servers.Promote(1)
+		name.SetTarget(s.servers.Addr(1))
+		name.logins.Store(0)
+		name.Disconnect()
+		timing.Eventually(t, func() bool { return name.logins.Load() > 0 }, "the repair begins")
+		time.Sleep(3 * time.Second)
+		require.NoError(t, onConns(timing.Context(t), app.DB(), 20, `SELECT 1`))
+
+		name.logins.Store(0)
+		require.Zero(t, readFor(t, pool, 3, 10*time.Second))
+		require.Zero(t, name.logins.Load())
+	})
+}

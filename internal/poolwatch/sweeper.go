@@ -219,15 +219,14 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 	return found
 }
 
-// finish ends a series of sweeps. If the pool has grown, an old connection may lie below those that
-// they took. A last sweep then takes all, and leaves the pool no larger than it was.
-func (s *sweeper) finish(ctx context.Context, first server) {
+// sweepAll ends a series of sweeps. If the pool has grown, an old connection may lie below those
+// that they took. It then takes all, and leaves the pool no larger than it was.
+func (s *sweeper) sweepAll(ctx context.Context, first server) {
 	if before := s.pool.Stats(); 0 < s.suspects && s.suspects < before.Idle {
 		s.suspects = before.Idle
 		s.sweep(ctx, first)
 		s.closeIf(ctx, s.surplus(before), func(server) bool { return true })
 	}
-	s.suspects = 0
 }
 
 // surplus returns the number of idle connections by which the pool has grown.

@@ -16,6 +16,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -114,10 +115,7 @@ func (w *watch) round(ctx context.Context) error {
 		return w.findMaster(ctx, first)
 	}
 	if !w.sweeping() {
-		w.program.finish(ctx, first)
-		if w.background != nil {
-			w.background.suspects = 0
-		}
+		w.endSweeps(ctx, first)
 		return nil
 	}
 
@@ -128,6 +126,21 @@ func (w *watch) round(ctx context.Context) error {
 		w.backgroundMaster(ctx)
 	}
 	return nil
+}
+
+// endSweeps adds a last sweep only if an old master was seen as a read-only server. That sweep makes
+// the program log in, which a full server refuses.
+func (w *watch) endSweeps(ctx context.Context, first server) {
+	known := len(w.masters)
+	maps.DeleteFunc(w.masters, func(_ string, takesWrites bool) bool { return !takesWrites })
+	if len(w.masters) < known {
+		w.program.sweepAll(ctx, first)
+	}
+
+	w.program.suspects = 0
+	if w.background != nil {
+		w.background.suspects = 0
+	}
 }
 
 // findMaster follows a test that has found a read-only server. It leaves the program's connections

@@ -99,7 +99,8 @@ func testDeadlineOnFrozenServer(t *testing.T, c *lab.PostgresCluster, driver str
 // deadline.
 func testRowsOfFrozenReplicaEnd(t *testing.T, c *lab.PostgresCluster) {
 	r := open(t, config(c, "postgres"))
-	rows, err := r.Replica().QueryContext(t.Context(), "SELECT i, repeat('x', 20000), pg_sleep(0.01)::text FROM generate_series(1, 100000) AS i")
+	ctx := timing.Context(t)
+	rows, err := r.Replica().QueryContext(ctx, "SELECT i, repeat('x', 20000), pg_sleep(0.01)::text FROM generate_series(1, 100000) AS i")
 	require.NoError(t, err)
 	require.True(t, rows.Next())
 	r.RestoreTimeouts(t, 1)
@@ -108,6 +109,7 @@ func testRowsOfFrozenReplicaEnd(t *testing.T, c *lab.PostgresCluster) {
 	for rows.Next() {
 	}
 	require.Error(t, rows.Err())
+	require.NoError(t, ctx.Err(), "the router has not ended the rows: %+v", source(r, 1))
 }
 
 func TestSearch(t *testing.T) {

@@ -33,8 +33,8 @@ DB ?= postgres
 LINKS ?= tcp
 NODES ?= 5
 RATE ?= 4
-# Three cells for two cores. Each has servers of its own, so memory sets an upper bound.
-PARALLEL ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 8 ? 3 * cores / 2 : 12)))
+# More cells than cores starve the machine. Each has its own servers, so memory sets an upper bound.
+PARALLEL ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 12 ? cores : 12)))
 MATRIX ?= sample
 REPEAT ?= 1
 RELEASE ?= current

@@ -23,7 +23,8 @@ func work(t *testing.T, db *sqlx.DB, q string) (n int) {
 	case "postgres":
 		var plan []string
 		require.NoError(t, db.Select(&plan, `EXPLAIN (ANALYZE, BUFFERS) `+q))
-		text := strings.Join(plan, "\n")
+		// The planner reads the catalog again whenever autovacuum has invalidated its caches.
+		text, _, _ := strings.Cut(strings.Join(plan, "\n"), "\nPlanning:")
 		for _, m := range regexp.MustCompile(`(?:actual time=\S+ rows=|Removed by Filter: |hit=)(\d+)`).FindAllStringSubmatch(text, -1) {
 			k, _ := strconv.Atoi(m[1])
 			n = max(n, k)
@@ -185,7 +186,11 @@ func TestStandbyDoesNotReadRelayedRowsDuringABackup(t *testing.T) {
 	backup.MustExec(`SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1`)
 	db.MustExec(`UPDATE nines_outbox SET sent_at=1 WHERE id<=10000`)
 
-	assert.Less(t, work(t, db, tb.lastPendingQuery(15_000)), 60, "the relayed rows take over 100 pages")
+	require.Greater(t, work(t, db, `SELECT id FROM `+tb.allPending()+` ORDER BY sent_at, id LIMIT 1`), 100,
+		"the backup keeps the relayed rows")
+	assert.Less(t, work(t, db, tb.lastPendingQuery(15_000)), 10)
+	db.MustExec(`VACUUM ANALYZE nines_outbox`)
+	assert.Less(t, work(t, db, tb.lastPendingQuery(15_000)), 10, "with statistics")
 }
 
 func TestUpgradeGivesWayToALongTransaction(t *testing.T) {

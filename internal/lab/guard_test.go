@@ -2,9 +2,11 @@ package lab_test
 
 import (
 	"bufio"
+	"io"
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -72,4 +74,42 @@ func TestOnlyTheProcessesOfAServerAreListed(t *testing.T) {
 	for _, dir := range []string{"", "/", os.TempDir()} {
 		require.Panics(t, func() { lab.Inside(dir) }, dir)
 	}
+}
+
+// A shell that starts the tests in the background and then exits orphans their process group.
+func TestServerStaysPausedWhenTheShellExits(t *testing.T) {
+	if os.Getenv(childEnv) != "" {
+		signal.Ignore(syscall.SIGHUP) // as with nohup
+		c := lab.Postgres(t, 0)
+		c.Pause(0)
+		os.Stdout.WriteString(c.Dir() + "\n")
+		_, _ = io.ReadAll(os.Stdin)
+		return
+	}
+	lab.NeedPostgres(t)
+
+	input, release, err := os.Pipe()
+	require.NoError(t, err)
+	defer input.Close()
+	defer release.Close()
+
+	shell := exec.Command("/bin/sh", "-c", `"$0" -test.run "$1" <&3 & wait`, os.Args[0], "^"+t.Name()+"$")
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	shell.Env = append(os.Environ(), childEnv+"=1")
+	shell.ExtraFiles = []*os.File{input}
+	out, err := shell.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, shell.Start())
+	dir, err := bufio.NewReader(out).ReadString('\n')
+	require.NoError(t, err)
+
+	require.NoError(t, shell.Process.Kill())
+	_ = shell.Wait()
+
+	pidFile, err := os.ReadFile(filepath.Join(strings.TrimSpace(dir), "0", "postmaster.pid"))
+	require.NoError(t, err)
+	pid, _, _ := strings.Cut(string(pidFile), "\n")
+	status, err := os.ReadFile(filepath.Join("/proc", pid, "status"))
+	require.NoError(t, err)
+	require.Contains(t, string(status), "T (stopped)")
 }

@@ -50,9 +50,8 @@ func (s *server) launch() error {
 	cmd := exec.Command("/bin/sh", append([]string{"-c", script, "launch", s.dir}, s.argv(s.port)...)...)
 	cmd.Dir = "/"
 	cmd.Env = append(append(os.Environ(), "LC_ALL=C"), s.env...)
-	if s.as != nil {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.as}
-	}
+	// In the caller's process group, a paused server would continue when that group is orphaned.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Credential: s.as}
 	return cmd.Run()
 }
 

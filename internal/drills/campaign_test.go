@@ -25,6 +25,7 @@ type campaign struct {
 	fresh        bool // the journal's earlier runs no longer count for a resume
 
 	earlier       int      // the runs that were taken from the journal
+	knownEarlier  int      // those that had only known violations
 	failedEarlier []string // the cells of those that failed
 
 	mu      sync.Mutex
@@ -46,6 +47,7 @@ func (p *campaign) resume(t *testing.T, journal string, cells []cell, runs int) 
 	for _, c := range cells {
 		result := recorded[c.name()]
 		p.earlier += result.Runs
+		p.knownEarlier += result.Known
 		if result.Failures > result.Known {
 			p.failedEarlier = append(p.failedEarlier, c.name())
 		}
@@ -148,7 +150,8 @@ func (p *campaign) conclude(t *testing.T) {
 	fmt.Printf("Runs: %d passed, %d failed, %d with known violations, %d starved and repeated alone",
 		p.passed, len(p.failed), p.known, len(p.starved))
 	if p.earlier > 0 {
-		fmt.Printf("; %d from the journal, with %d failed cells", p.earlier, len(p.failedEarlier))
+		fmt.Printf("; %d from the journal, with %d failed cells and %d runs with known violations",
+			p.earlier, len(p.failedEarlier), p.knownEarlier)
 	}
 	fmt.Printf("; in %v\n", time.Since(p.began).Round(time.Second))
 }

@@ -39,6 +39,26 @@ var knownViolations = []knownViolation{
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},
 
+	// Commits that wait for the standby keep their connections, and fill one node's pool first.
+	{
+		cells: `pq/missing-standby`, law: laws.Honest, most: 1,
+		text: `web\d was unready without a fault of its own, in [2-4] probes: 503 Service Unavailable: ` +
+			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
+	},
+
+	// The driver's timeout for a new connection does not grow with the wait for a processor.
+	{
+		cells: `tcp/waking-jobs`, law: laws.Honest, most: 1,
+		text: `web\d was unready without a fault of its own, in 2 probes: 503 Service Unavailable: ` +
+			`database pool: nines: database: failed to connect to .*: dial error: timeout: context deadline exceeded`,
+	},
+
+	// The links give up their connection in the stall, and then wait among the requests for the only pool.
+	{
+		cells: `router-replica/full-pool\+stall-4s`, law: laws.Back, most: 1,
+		text: `hit on \w+ did not work for 1[56]\.\d s: no call returned, or all were refused`,
+	},
+
 	// A connection that the first sweep has missed can lie below newer ones until the last sweep.
 	{
 		cells: `(pgx|pq|mysql|one-pool-(pgx|mysql))/demotion`, law: laws.Back, most: 2,
@@ -141,6 +161,7 @@ func TestKnownViolationStaysRedAndFailsNoResumedRun(t *testing.T) {
 	p := &campaign{code: "new"}
 	require.Empty(t, p.resume(t, journal, []cell{cellNamed(t, "pgx/kill"), cellNamed(t, "pgx/cut")}, 1))
 	require.Equal(t, []string{"pgx/cut"}, p.failedEarlier)
+	require.Equal(t, 2, p.knownEarlier)
 
 	results, err := matrix.Recorded(journal, p.code)
 	require.NoError(t, err)

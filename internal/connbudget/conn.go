@@ -63,6 +63,7 @@ type call struct {
 
 	// These are set once the call is late.
 	failure  error // what its caller received
+	queued   bool  // it may be waiting for the pool, and not for the server
 	cleanups []func(context.Context) error
 	parked   *parked // nil if the call was canceled at once
 }
@@ -96,6 +97,8 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 	waiting, stop := c.budget.untilSilence(ctx)
 	defer stop()
 	if !wait(waiting, k.done, false) {
+		// A router's sql.Conn takes its connection from the pool only at its first call.
+		k.queued = first && !c.Reused && RouterOf(c.pool.DB) != nil && isFull(c.pool.DB)
 		c.giveUp(ctx, k)
 		return k.failure
 	}

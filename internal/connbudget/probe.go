@@ -189,8 +189,8 @@ func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
 	}
 }
 
-// judge closes the connections whose statements the server does not run, and reports whether there
-// were any. It also closes the borrowed ones that are closable, and with all set, every other.
+// judge closes the connections whose statements the server does not run, and reports whether any
+// was silent. It also closes the borrowed ones that are closable, and with all set, every other.
 func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool) {
 	if len(suspects) > 0 {
 		time.Sleep(cpulag.Extend(probeInterval))
@@ -214,10 +214,14 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 		}
 
 		if b.abortLocked(p) && !p.running && !seen.hidden {
-			silent = true
-			b.cause = causeSilence
+			silent = silent || !p.call.queued
+			b.cause = causeQueue
 			b.causeAt = time.Now()
 		}
+	}
+
+	if silent {
+		b.cause = causeSilence
 	}
 	return silent
 }

@@ -29,7 +29,7 @@ const poolSize = 6
 type rig struct {
 	db, admin   *sqlx.DB
 	dialect     dialect.Dialect
-	server      string
+	server, dsn string
 	front, back *faultnet.Proxy
 }
 
@@ -57,7 +57,8 @@ func newRig(t *testing.T, driver, dsn string) *rig {
 	r.dialect, _ = dialect.Of(driver)
 	r.back = proxy(t, r.server)
 	r.front = proxy(t, r.back.Addr())
-	r.db = sqlx.MustOpen(driver, strings.Replace(dsn, port[0], port[1]+strings.TrimPrefix(r.front.Addr(), "127.0.0.1:"), 1))
+	r.dsn = strings.Replace(dsn, port[0], port[1]+strings.TrimPrefix(r.front.Addr(), "127.0.0.1:"), 1)
+	r.db = sqlx.MustOpen(driver, r.dsn)
 	r.db.SetMaxOpenConns(poolSize)
 	r.db.SetMaxIdleConns(poolSize)
 	t.Cleanup(func() { r.db.Close(); r.admin.Close() })

@@ -1,0 +1,110 @@
+package servers
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// routed returns the pool of a router with the rig's data source. Its lane has a connection.
+func (r *rig) routed(t *testing.T) connbudget.Pool {
+	router, err := dbrouter.Open(t.Context(), dbrouter.Config{
+		DriverName: r.db.DriverName(), DataSource: r.dsn, MaxOpenConns: poolSize,
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { router.Close() })
+	db, err := nines.WrapDB(t.Context(), router.Master().DB())
+	require.NoError(t, err)
+
+	share := connbudget.Join(db, r.dialect, 0)
+	t.Cleanup(share.Close)
+	ctx := timing.Context(t)
+	require.NoError(t, share.Do(ctx, increment(ctx)))
+	return connbudget.Pool{DB: db, Dialect: r.dialect}
+}
+
+func increment(ctx context.Context) func(*connbudget.Conn) error {
+	return func(c *connbudget.Conn) error {
+		_, err := c.ExecContext(ctx, `UPDATE nines_test SET n=n+1`)
+		return err
+	}
+}
+
+// writeBriefly runs a background statement with a short timeout.
+func writeBriefly(t *testing.T, pool connbudget.Pool) error {
+	ctx, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), 300*time.Millisecond)
+	defer cancel()
+	return pool.Do(ctx, increment(ctx))
+}
+
+// timeOutAllParts leaves a late statement for each connection outside the lane.
+func timeOutAllParts(t *testing.T, pool connbudget.Pool) {
+	var parts sync.WaitGroup
+	for part := range poolSize - 1 {
+		own := pool
+		own.Part = part
+		parts.Go(func() { assert.Error(t, writeBriefly(t, own)) })
+	}
+	parts.Wait()
+}
+
+// awaitCause repeats a background statement until its error names a cause, and returns that error.
+func awaitCause(t *testing.T, pool connbudget.Pool) (err error) {
+	timing.Eventually(t, func() bool {
+		err = writeBriefly(t, pool)
+		return err != nil && strings.Contains(err.Error(), "because")
+	})
+	return err
+}
+
+func TestFullPoolOfARouterEndsNoCallOfTheProgram(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		requests, endRequests := context.WithCancel(t.Context())
+		defer endRequests()
+		for !pool.Busy() {
+			_, err := pool.DB.(*nines.DB).BeginTx(requests, nil)
+			require.NoError(t, err)
+		}
+
+		patient := make(chan error, 1)
+		go func() { patient <- pool.Do(t.Context(), increment(t.Context())) }()
+		timeOutAllParts(t, pool)
+		cause := awaitCause(t, pool)
+		time.Sleep(6 * time.Second) // A silent connection would end the other calls within 5 s.
+		endRequests()
+
+		require.NoError(t, <-patient)
+		require.ErrorContains(t, cause, "the connection pool is full")
+	})
+}
+
+func TestSilentConnectionsLeaveTheFullPoolOfARouter(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		var conns []*connbudget.Conn
+		for !pool.Busy() {
+			c, err := pool.Try(t.Context(), increment(t.Context()))
+			require.NoError(t, err)
+			conns = append(conns, c)
+		}
+		for _, c := range conns {
+			c.Release()
+		}
+		r.front.SetTarget(r.server)
+		r.back.Sever()
+
+		timeOutAllParts(t, pool)
+		timing.Eventually(t, func() bool { return writeBriefly(t, pool) == nil && pool.Stats().InUse <= 1 })
+	})
+}

@@ -59,7 +59,7 @@ func (r *Runner) PauseQueue(ctx context.Context, queue string, on bool) error {
 // again, for example on every node at startup, does not reset it. The queue "" is "default",
 // and "*" has no special meaning.
 //
-// Nodes of the first release take no jobs from a queue with a limit. On MySQL and MariaDB, setting
+// Nodes of 0.1.0 (d18ce92) take no jobs from a queue with a limit. On MySQL and MariaDB, setting
 // one fails with [ErrOldWorkers] while such nodes run jobs.
 func (r *Runner) SetRateLimit(ctx context.Context, queue string, limit RateLimit) error {
 	return r.changeQueue(ctx, "limit the rate of", queue, func(queue string) error {

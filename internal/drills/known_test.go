@@ -53,7 +53,7 @@ var knownViolations = []knownViolation{
 			`database pool: nines: database: failed to connect to .*: dial error: timeout: context deadline exceeded`,
 	},
 
-	// The links give up their connection in the stall, and then wait among the requests for the only pool.
+	// The links lose their connection in the stall. They and the discovery then wait among the requests.
 	{
 		cells: `router-replica/full-pool\+stall-4s`, law: laws.Back, most: 1,
 		text: `hit on \w+ did not work for 1[56]\.\d s: no call returned, or all were refused`,

@@ -314,7 +314,10 @@ func TestPoolDoesNotGrowAfterASwitchover(t *testing.T) {
 		s.servers.Promote(1)
 		name.SetTarget(s.servers.Addr(1))
 		readFor(t, pool, 3, 14*time.Second)
-		require.LessOrEqual(t, pool.Stats().OpenConnections, 8, "three readers need three connections")
+
+		// The last sweep may be running. It closes the connections that the readers have opened meanwhile.
+		timing.Eventually(t, func() bool { return pool.Stats().OpenConnections <= 8 },
+			"three readers need three connections")
 	})
 }
 

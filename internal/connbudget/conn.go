@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -61,17 +62,29 @@ type call struct {
 	done   chan struct{}
 	err    error // valid once done is closed
 
+	borrowing atomic.Bool // see NoteBorrowing
+
 	// These are set once the call is late.
 	failure  error // what its caller received
-	queued   bool  // it may be waiting for the pool, and not for the server
+	queued   bool  // it was still borrowing, so it proves no silence
 	cleanups []func(context.Context) error
 	parked   *parked // nil if the call was canceled at once
 }
 
 func newCall(ctx context.Context, query string) *call {
 	k := &call{query: query}
-	k.ctx, k.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	ctx = context.WithValue(context.WithoutCancel(ctx), callKey{}, k)
+	k.ctx, k.cancel = context.WithCancel(ctx)
 	return k
+}
+
+type callKey struct{}
+
+// NoteBorrowing records whether the call with ctx waits for a free or new connection. A router needs
+// it because its sql.Conn borrows one only in the first call, which the server cannot list until then.
+func NoteBorrowing(ctx context.Context, borrowing bool) (was bool) {
+	k, ok := ctx.Value(callKey{}).(*call)
+	return ok && k.borrowing.Swap(borrowing)
 }
 
 // run calls fn with the context of k, and waits for it until ctx ends. After a late call it sends
@@ -97,8 +110,6 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 	waiting, stop := c.budget.untilSilence(ctx)
 	defer stop()
 	if !wait(waiting, k.done, false) {
-		// A router's sql.Conn takes its connection from the pool only at its first call.
-		k.queued = first && !c.Reused && RouterOf(c.pool.DB) != nil && isFull(c.pool.DB)
 		c.giveUp(ctx, k)
 		return k.failure
 	}
@@ -119,6 +130,7 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 // program's own calls have no bound, so they would fill its pool if PostgreSQL parked them too.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
+	k.queued = k.borrowing.Load()
 	k.failure = c.budget.lateError(ctx)
 
 	timedOut := ctx.Err() != context.Canceled

@@ -215,7 +215,9 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 
 		if b.abortLocked(p) && !p.running && !seen.hidden {
 			silent = silent || !p.call.queued
-			b.cause = causeQueue
+			if !seen.locked {
+				b.cause = causeQueue
+			}
 			b.causeAt = time.Now()
 		}
 	}

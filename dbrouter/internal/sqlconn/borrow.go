@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
+
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // Borrowed is a connection that is checked out of a pool and used at the driver level, so that
@@ -20,7 +22,9 @@ type Borrowed struct {
 // Borrow takes a connection from pool. The pool must have no prepared statements of its own, since
 // closing one is the only reason for database/sql to touch a connection that is checked out.
 func Borrow(ctx context.Context, pool *sql.DB) (*Borrowed, error) {
+	connbudget.NoteBorrowing(ctx, true)
 	pooled, err := pool.Conn(ctx)
+	connbudget.NoteBorrowing(ctx, false)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -352,6 +353,10 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 		defer call.End()
 		ctx = call
 	}
+
+	// Unlike a wait for the pool, a ping without a response shows a silent connection.
+	wasBorrowing := connbudget.NoteBorrowing(ctx, false)
+	defer connbudget.NoteBorrowing(ctx, wasBorrowing)
 
 	watching := c.watch(c.waitFor(ctx, ""))
 	defer c.unwatch(watching)

@@ -16,21 +16,40 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// routed returns the pool of a router with the rig's data source. Its lane has a connection.
+// routed returns the pool of a router with the rig's data source.
 func (r *rig) routed(t *testing.T) connbudget.Pool {
 	router, err := dbrouter.Open(t.Context(), dbrouter.Config{
-		DriverName: r.db.DriverName(), DataSource: r.dsn, MaxOpenConns: poolSize,
+		DriverName: r.db.DriverName(), DataSource: r.dsn, MaxOpenConns: poolSize, QueryTimeout: -1,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { router.Close() })
 	db, err := nines.WrapDB(t.Context(), router.Master().DB())
 	require.NoError(t, err)
 
-	share := connbudget.Join(db, r.dialect, 0)
-	t.Cleanup(share.Close)
-	ctx := timing.Context(t)
-	require.NoError(t, share.Do(ctx, increment(ctx)))
+	t.Cleanup(connbudget.Attend(db, r.dialect))
 	return connbudget.Pool{DB: db, Dialect: r.dialect}
+}
+
+// openLane reserves one connection of the pool, on which the probes can run.
+func openLane(t *testing.T, pool connbudget.Pool) {
+	share := connbudget.Join(pool.DB, pool.Dialect, 0)
+	t.Cleanup(share.Close)
+	require.NoError(t, share.Do(t.Context(), increment(t.Context())))
+}
+
+// fill takes all free connections of the pool.
+func fill(t *testing.T, pool connbudget.Pool) (release func()) {
+	var conns []*connbudget.Conn
+	for !pool.Busy() {
+		c, err := pool.Try(t.Context(), increment(t.Context()))
+		require.NoError(t, err)
+		conns = append(conns, c)
+	}
+	return func() {
+		for _, c := range conns {
+			c.Release()
+		}
+	}
 }
 
 func increment(ctx context.Context) func(*connbudget.Conn) error {
@@ -70,41 +89,43 @@ func awaitCause(t *testing.T, pool connbudget.Pool) (err error) {
 func TestFullPoolOfARouterEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
-		requests, endRequests := context.WithCancel(t.Context())
-		defer endRequests()
-		for !pool.Busy() {
-			_, err := pool.DB.(*nines.DB).BeginTx(requests, nil)
-			require.NoError(t, err)
-		}
+		openLane(t, pool)
+		release := fill(t, pool)
 
 		patient := make(chan error, 1)
 		go func() { patient <- pool.Do(t.Context(), increment(t.Context())) }()
 		timeOutAllParts(t, pool)
 		cause := awaitCause(t, pool)
 		time.Sleep(6 * time.Second) // A silent connection would end the other calls within 5 s.
-		endRequests()
+		release()
 
 		require.NoError(t, <-patient)
 		require.ErrorContains(t, cause, "the connection pool is full")
 	})
 }
 
-func TestSilentConnectionsLeaveTheFullPoolOfARouter(t *testing.T) {
+// The router pings a connection that was idle for a second, so the calls hang before they have one.
+func TestSilentIdleConnectionsOfARouterEndItsCalls(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
-		var conns []*connbudget.Conn
-		for !pool.Busy() {
-			c, err := pool.Try(t.Context(), increment(t.Context()))
-			require.NoError(t, err)
-			conns = append(conns, c)
-		}
-		for _, c := range conns {
-			c.Release()
-		}
+		fill(t, pool)()
+		request, err := pool.Try(t.Context(), increment(t.Context()))
+		require.NoError(t, err)
+		time.Sleep(1100 * time.Millisecond)
 		r.front.SetTarget(r.server)
 		r.back.Sever()
 
-		timeOutAllParts(t, pool)
-		timing.Eventually(t, func() bool { return writeBriefly(t, pool) == nil && pool.Stats().InUse <= 1 })
+		ctx := timing.Context(t)
+		var calls sync.WaitGroup
+		for range poolSize - 2 {
+			calls.Go(func() { assert.ErrorContains(t, pool.Do(ctx, increment(ctx)), "gone silent") })
+		}
+		timing.Eventually(t, func() bool { return pool.Stats().InUse == poolSize-1 })
+
+		poll, cancel := context.WithTimeout(connbudget.Housekeeping(ctx), 4*time.Second)
+		defer cancel()
+		assert.Error(t, pool.Do(poll, increment(poll)))
+		request.Discard() // That makes room for the probe.
+		calls.Wait()
 	})
 }

@@ -23,6 +23,7 @@ func TestClientGetsTheChannelsOfItsRefreshedToken(t *testing.T) {
 	var running sync.WaitGroup
 	running.Go(func() { _ = hub.Run(t.Context()) })
 	t.Cleanup(running.Wait)
+	timing.EventuallySucceeds(t, func() error { return hub.Check(t.Context()) })
 	server := httptest.NewServer(features.Handler(hub))
 	defer server.Close()
 	var inOldTeam, inNewTeam atomic.Bool

@@ -80,8 +80,9 @@ func newCall(ctx context.Context, query string) *call {
 
 type callKey struct{}
 
-// NoteBorrowing records whether the call with ctx waits for a free or new connection. A router needs
-// it because its sql.Conn borrows one only in the first call, which the server cannot list until then.
+// NoteBorrowing records whether the call with ctx waits for a free or new connection, and returns
+// the previous state. A router's sql.Conn borrows one only in its first call, which the server
+// cannot list until then.
 func NoteBorrowing(ctx context.Context, borrowing bool) (was bool) {
 	k, ok := ctx.Value(callKey{}).(*call)
 	return ok && k.borrowing.Swap(borrowing)

@@ -59,6 +59,13 @@ var knownViolations = []knownViolation{
 		text: `hit on \w+ did not work for 1[56]\.\d s: no call returned, or all were refused`,
 	},
 
+	// lib/pq keeps the connections of calls that have timed out, so the pooler keeps all of its own
+	// to the lost master.
+	{
+		cells: `pooled-pq/lost-master`, law: laws.Back, most: 1,
+		text: `the nodes needed a restart of the pooler, which had no connection for any client`,
+	},
+
 	// A connection that the first sweep has missed can lie below newer ones until the last sweep.
 	{
 		cells: `(pgx|pq|mysql|one-pool-(pgx|mysql))/demotion`, law: laws.Back, most: 2,

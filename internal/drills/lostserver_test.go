@@ -1,7 +1,11 @@
 package drills
 
 import (
+	"context"
+	"errors"
 	"net"
+	"slices"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -55,12 +59,36 @@ func (r *rig) loseRelay() {
 // loseMaster is like loseHost, behind a pooler that keeps running and accepts logins.
 func loseMaster(r *rig, hold func()) {
 	r.fault(silentConnections)
-	defer r.outage("lost master")()
+	end := r.outage("lost master")
 	r.warmPooler(0, 20)
 	r.loseRelay()
 	hold()
 
 	r.movePooler(r.relay.Addr(), r.db.replacePrimary())
+	end()
+	r.restartExhaustedPooler()
+}
+
+// restartExhaustedPooler applies the manual's remedy if the nodes are not back in time, and the
+// pooler serves no other client either. That is a violation. The last fault then lasts until the
+// restart, so that the laws judge the remedy too.
+func (r *rig) restartExhaustedPooler() {
+	since := r.now()
+	worked := func(write laws.Record) bool { return write.End > since && write.Err == "" }
+	if r.await(laws.Bound, func(h *laws.History) bool { return slices.ContainsFunc(h.Select("queries", ""), worked) }) {
+		return
+	}
+
+	pooler := r.db.poolers[0]
+	ctx, cancel := context.WithTimeout(r.t.Context(), 3*time.Second)
+	defer cancel()
+	if err := r.db.open("pgx", pooler.DSN(0)).PingContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		return
+	}
+
+	r.add(laws.Record{Op: "remedy", End: r.now(), Name: "a restart of the pooler, which had no connection for any client"})
+	pooler.Restart(r.t)
+	r.update(func(h *laws.History) { h.Faults[len(h.Faults)-1].End = r.now() })
 }
 
 // loseReplica does the same to the replica, which returns at another address. The routers' checks

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,4 +54,19 @@ func (b *Bouncer) Reload(t testing.TB, old, replacement string) {
 
 	console := engine.Admin{Driver: "postgres", DSN: b.DSN(0) + " dbname=pgbouncer"}
 	mustExec(t, 0, console, "RELOAD")
+}
+
+// Restart kills the pooler, and starts it with the configuration that Reload has left.
+func (b *Bouncer) Restart(t testing.TB) {
+	t.Helper()
+	b.kill()
+
+	// The standard functions would rewrite the file, and expect the first server.
+	b.argv = func(int) []string { return []string{"pgbouncer", filepath.Join(b.dir, "pgbouncer.ini")} }
+	b.probe = func(ctx context.Context) error {
+		return engine.Admin{Driver: "postgres", DSN: b.DSN(0)}.Exec(ctx, "SELECT 1")
+	}
+	if err := b.start(); err != nil {
+		t.Fatalf("lab: restart PgBouncer: %v", err)
+	}
 }

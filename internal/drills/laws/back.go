@@ -16,6 +16,10 @@ func (h *History) judgeBack(under reports) {
 		}
 	}
 
+	for _, r := range h.Select("remedy", "") {
+		under("B1")(r.End, "the nodes needed %s", r.Name)
+	}
+
 	for _, r := range slices.Concat(h.Select("exit", ""), h.Stop) {
 		if r.Op == "exit" {
 			under("B4")(r.End, "%s exited: %s", r.Node, r.Err)

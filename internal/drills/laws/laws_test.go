@@ -175,6 +175,7 @@ func TestLaws(t *testing.T) {
 		"back late":    {"back.*16.0 s", steps{blocks("leader"), change("leader", 10*s, 45*s, drop)}},
 		"no takeover":  {"back.*leader", steps{stopsOneNode, change("leader", 10*s, 30*s, drop)}},
 		"exit":         {"back.*exited", steps{add(Record{Op: "exit"})}},
+		"remedy":       {"back.*needed a restart", steps{add(Record{Op: "remedy", Name: "a restart"})}},
 
 		"only refusals":   {"back.*hit", steps{change("hit", 10*s, 30*s, refuse)}},
 		"takeover":        {"", steps{stopsOneNode, add(tenure, tenure)}},

@@ -59,6 +59,27 @@ var knownViolations = []knownViolation{
 		text: `hit on \w+ did not work for 1[56]\.\d s: no call returned, or all were refused`,
 	},
 
+	// The same can happen to the electors, whose errors then name the full pool.
+	{
+		cells: `router-replica/full-pool\+stall-4s`, law: laws.Back, most: 1,
+		text: `leader on any node did not work for (1[5-9]|2[01])\.\d s: no call returned, or all were refused`,
+	},
+	{
+		cells: `router-replica/full-pool\+stall-4s`, law: laws.Back, most: 2,
+		text: `proxy on web\d did not work for (1[5-9]|2[01])\.\d s: Post "[^"]+": context deadline exceeded`,
+	},
+	{
+		cells: `router-replica/full-pool\+stall-4s`, law: laws.Guest, most: 1,
+		text: `proxy on web\d failed, although the event spared it: Post "[^"]+": context deadline exceeded`,
+	},
+
+	// A new connection responds before the old ones after the stall, so a router replaces its pool.
+	// The old pool keeps the sessions of its blocked calls.
+	{
+		cells: `router-pq/full-pool\+stall-4s`, law: laws.Guest, most: 1,
+		text: `the server had 7\d sessions, and the pools allow 69`,
+	},
+
 	// lib/pq keeps the connections of calls that have timed out, so the pooler keeps all of its own
 	// to the lost master.
 	{

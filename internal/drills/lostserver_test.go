@@ -82,7 +82,8 @@ func (r *rig) restartExhaustedPooler() {
 	pooler := r.db.poolers[0]
 	ctx, cancel := context.WithTimeout(r.t.Context(), 3*time.Second)
 	defer cancel()
-	if err := r.db.open("pgx", pooler.DSN(0)).PingContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	_, err := r.db.open("pgx", pooler.DSN(0)).ExecContext(ctx, "SELECT 1")
+	if !errors.Is(err, context.DeadlineExceeded) {
 		return
 	}
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -16,14 +17,20 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// routed returns the pool of a router with the rig's data source.
-func (r *rig) routed(t *testing.T) connbudget.Pool {
+// router returns a router with the rig's data source, whose calls have no timeout.
+func (r *rig) router(t *testing.T) *dbrouter.Router {
 	router, err := dbrouter.Open(t.Context(), dbrouter.Config{
-		DriverName: r.db.DriverName(), DataSource: r.dsn, MaxOpenConns: poolSize, QueryTimeout: -1,
+		DriverName: r.db.DriverName(), DataSource: r.dsn, MaxOpenConns: poolSize,
+		QueryTimeout: -1, MasterWait: time.Hour,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { router.Close() })
-	db, err := nines.WrapDB(t.Context(), router.Master().DB())
+	return router
+}
+
+// routed returns the pool of a new router.
+func (r *rig) routed(t *testing.T) connbudget.Pool {
+	db, err := nines.WrapDB(t.Context(), r.router(t).Master().DB())
 	require.NoError(t, err)
 
 	t.Cleanup(connbudget.Attend(db, r.dialect))
@@ -86,21 +93,53 @@ func awaitCause(t *testing.T, pool connbudget.Pool) (err error) {
 	return err
 }
 
+// requirePatience checks that a call of the program, which gets no connection until release,
+// outlasts the timeouts of the parts.
+func requirePatience(t *testing.T, pool connbudget.Pool, release func()) {
+	patient := make(chan error, 1)
+	go func() { patient <- pool.Do(t.Context(), increment(t.Context())) }()
+	timeOutAllParts(t, pool)
+	cause := awaitCause(t, pool)
+	time.Sleep(6 * time.Second) // A silent connection would end the other calls within 5 s.
+	release()
+
+	require.NoError(t, <-patient)
+	require.ErrorContains(t, cause, "the connection pool is full or slow to connect")
+}
+
 func TestFullPoolOfARouterEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
 		openLane(t, pool)
-		release := fill(t, pool)
+		requirePatience(t, pool, fill(t, pool))
+	})
+}
 
-		patient := make(chan error, 1)
-		go func() { patient <- pool.Do(t.Context(), increment(t.Context())) }()
-		timeOutAllParts(t, pool)
-		cause := awaitCause(t, pool)
-		time.Sleep(6 * time.Second) // A silent connection would end the other calls within 5 s.
-		release()
+// Through sqlx, the parts see neither the router nor the statistics of its pool.
+func TestFullPoolOfARouterBehindSqlxEndsNoCallOfTheProgram(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		router := r.router(t)
+		x := sqlx.NewDb(router.DB(), r.db.DriverName())
+		x.SetMaxOpenConns(poolSize) // Without a limit, the probe waits as if for a paused pooler.
+		pool := connbudget.Pool{DB: x, Dialect: r.dialect}
+		openLane(t, pool)
 
-		require.NoError(t, <-patient)
-		require.ErrorContains(t, cause, "the connection pool is full")
+		db, err := nines.WrapDB(t.Context(), router.Master().DB())
+		require.NoError(t, err)
+		requirePatience(t, pool, fill(t, connbudget.Pool{DB: db, Dialect: r.dialect}))
+	})
+}
+
+func TestSlowLoginOfARouterEndsNoCallOfTheProgram(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		openLane(t, pool)
+		require.Zero(t, pool.Stats().Idle)
+
+		logins := proxy(t, r.server)
+		logins.Cut()
+		r.front.SetTarget(logins.Addr())
+		requirePatience(t, pool, logins.Heal)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -95,16 +96,26 @@ func (c *masterCall) pool(ctx context.Context) (*sqlx.DB, error) {
 		if c.t.fenced == nil || c.onlyReads {
 			return c.s.db, nil
 		}
-		select {
-		case <-c.t.fenced:
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := c.awaitFence(ctx); err != nil {
+			return nil, err
 		}
 		if t := c.m.r.top.Load(); t != c.t {
 			c.t = t
 		} else {
 			return c.s.db, nil
 		}
+	}
+}
+
+func (c *masterCall) awaitFence(ctx context.Context) error {
+	connbudget.NoteBorrowing(ctx, true)
+	defer connbudget.NoteBorrowing(ctx, false)
+
+	select {
+	case <-c.t.fenced:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
@@ -226,6 +237,9 @@ func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	if c.t.cfg.MasterWait <= 0 || c.t.dialect == dialect.SQLite || !c.waitDeadline.IsZero() && time.Now().After(c.waitDeadline) {
 		return false
 	}
+	connbudget.NoteBorrowing(ctx, true)
+	defer connbudget.NoteBorrowing(ctx, false)
+
 	since, discovered := r.discoveryStatus()
 	// All calls count from the start of discovery, so they do not pile up during a long outage.
 	if until := since.Add(c.t.cfg.MasterWait); c.waitDeadline.IsZero() || until.Before(c.waitDeadline) {

@@ -50,6 +50,8 @@ type Conn struct {
 	unsent bool  // the first statement found the connection closed
 	dirty  bool  // a cleanup has failed, or see Spoil
 	late   *call // the statement that its caller has given up, if any
+
+	borrowing atomic.Bool // see NoteBorrowing
 }
 
 // A call is one call of the driver. It has a context of its own, so that the end of the caller's
@@ -62,8 +64,6 @@ type call struct {
 	done   chan struct{}
 	err    error // valid once done is closed
 
-	borrowing atomic.Bool // see NoteBorrowing
-
 	// These are set once the call is late.
 	failure  error // what its caller received
 	queued   bool  // it was still borrowing, so it proves no silence
@@ -71,21 +71,21 @@ type call struct {
 	parked   *parked // nil if the call was canceled at once
 }
 
-func newCall(ctx context.Context, query string) *call {
+func (c *Conn) newCall(ctx context.Context, query string) *call {
 	k := &call{query: query}
-	ctx = context.WithValue(context.WithoutCancel(ctx), callKey{}, k)
+	ctx = context.WithValue(context.WithoutCancel(ctx), borrowerKey{}, c)
 	k.ctx, k.cancel = context.WithCancel(ctx)
 	return k
 }
 
-type callKey struct{}
+type borrowerKey struct{}
 
-// NoteBorrowing records whether the call with ctx waits for a free or new connection, and returns
-// the previous state. A router's sql.Conn borrows one only in its first call, which the server
-// cannot list until then.
+// NoteBorrowing records whether the call with ctx waits for a connection or for a master, and
+// returns the previous state. A router's sql.Conn borrows a connection only in its first call,
+// which the server cannot list until then.
 func NoteBorrowing(ctx context.Context, borrowing bool) (was bool) {
-	k, ok := ctx.Value(callKey{}).(*call)
-	return ok && k.borrowing.Swap(borrowing)
+	c, ok := ctx.Value(borrowerKey{}).(*Conn)
+	return ok && c.borrowing.Swap(borrowing)
 }
 
 // run calls fn with the context of k, and waits for it until ctx ends. After a late call it sends
@@ -131,7 +131,7 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 // program's own calls have no bound, so they would fill its pool if PostgreSQL parked them too.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
-	k.queued = k.borrowing.Load()
+	k.queued = c.borrowing.Load()
 	k.failure = c.budget.lateError(ctx)
 
 	timedOut := ctx.Err() != context.Canceled
@@ -182,7 +182,7 @@ func (c *Conn) Replaced() bool { return c.generation < Generation(c.pool.DB) }
 // Cleanup calls fn, which undoes a transaction or a setting, even if ctx has ended. If a statement
 // is late, fn runs after that has returned. If fn fails, the session is closed and not reused.
 func (c *Conn) Cleanup(ctx context.Context, fn func(context.Context, *sql.Conn) error) {
-	c.cleanup(ctx, newCall(ctx, ""), func(ctx context.Context) error { return fn(ctx, c.Conn) })
+	c.cleanup(ctx, c.newCall(ctx, ""), func(ctx context.Context) error { return fn(ctx, c.Conn) })
 }
 
 func (c *Conn) cleanup(ctx context.Context, k *call, fn func(context.Context) error) {

@@ -26,7 +26,7 @@ const (
 	causeUnknown = "the database has not responded in time"
 	causeLock    = causeUnknown + ", because statements wait for a lock, such as that of a dump or a migration"
 	causeSilence = causeUnknown + ", because a connection has gone silent"
-	causeQueue   = causeUnknown + ", because the connection pool is full or slow to connect"
+	causeQueue   = causeUnknown + ", because the router has no free connection to a master"
 )
 
 // A parking holds the connections of one pool whose statements are late. mu guards it.

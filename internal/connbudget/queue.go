@@ -38,6 +38,14 @@ func inquire(ctx context.Context, pool Pool, timeout time.Duration) *inquiry {
 		defer close(q.done)
 		q.seen, q.ok = readActivity(ctx, c)
 	}()
+
+	// A router logs in only now. Until it has, nothing points to a pooler.
+	for !q.endsWithin(maxQueued) && c.borrowing.Load() {
+		if login.Err() != nil {
+			q.cancel()
+			return nil
+		}
+	}
 	return q
 }
 

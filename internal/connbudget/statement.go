@@ -75,7 +75,7 @@ func (c *Conn) query(ctx context.Context, on Querier, query string, args []any, 
 		c.unsent = c.unsent && !scanned // lib/pq reports a bad connection even after some rows.
 	}()
 
-	return c.run(ctx, newCall(ctx, query), func(ctx context.Context) error {
+	return c.run(ctx, c.newCall(ctx, query), func(ctx context.Context) error {
 		return Query(ctx, on, query, args, func(rows *sql.Rows) error {
 			scanning.Lock()
 			defer scanning.Unlock()
@@ -96,7 +96,7 @@ func (c *Conn) ExecContext(ctx context.Context, query string, args ...any) (sql.
 func (c *Conn) exec(ctx context.Context, on Querier, query string, args []any) (sql.Result, error) {
 	query = LimitLockWait(ctx, c.pool.Dialect, query)
 	var res result
-	err := c.run(ctx, newCall(ctx, query), func(ctx context.Context) error {
+	err := c.run(ctx, c.newCall(ctx, query), func(ctx context.Context) error {
 		r, err := on.ExecContext(ctx, query, args...)
 		if err == nil {
 			res.id, res.idErr = r.LastInsertId()

@@ -18,7 +18,7 @@ type Tx struct {
 
 // Begin starts a transaction.
 func (c *Conn) Begin(ctx context.Context, opts *sql.TxOptions) (*Tx, error) {
-	tx := &Tx{conn: c, ctx: ctx, begin: newCall(ctx, "START TRANSACTION")}
+	tx := &Tx{conn: c, ctx: ctx, begin: c.newCall(ctx, "START TRANSACTION")}
 	err := c.run(ctx, tx.begin, func(ctx context.Context) (err error) {
 		tx.Tx, err = c.BeginTx(ctx, opts)
 		return err

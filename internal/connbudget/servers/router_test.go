@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -104,7 +105,7 @@ func requirePatience(t *testing.T, pool connbudget.Pool, release func()) {
 	release()
 
 	require.NoError(t, <-patient)
-	require.ErrorContains(t, cause, "the connection pool is full or slow to connect")
+	require.ErrorContains(t, cause, "the router has no free connection to a master")
 }
 
 func TestFullPoolOfARouterEndsNoCallOfTheProgram(t *testing.T) {
@@ -119,9 +120,7 @@ func TestFullPoolOfARouterEndsNoCallOfTheProgram(t *testing.T) {
 func TestFullPoolOfARouterBehindSqlxEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		router := r.router(t)
-		x := sqlx.NewDb(router.DB(), r.db.DriverName())
-		x.SetMaxOpenConns(poolSize) // Without a limit, the probe waits as if for a paused pooler.
-		pool := connbudget.Pool{DB: x, Dialect: r.dialect}
+		pool := connbudget.Pool{DB: sqlx.NewDb(router.DB(), r.db.DriverName()), Dialect: r.dialect}
 		openLane(t, pool)
 
 		db, err := nines.WrapDB(t.Context(), router.Master().DB())
@@ -141,6 +140,17 @@ func TestSlowLoginOfARouterEndsNoCallOfTheProgram(t *testing.T) {
 		r.front.SetTarget(logins.Addr())
 		requirePatience(t, pool, logins.Heal)
 	})
+}
+
+func TestWaitForAMasterEndsNoCallOfTheProgram(t *testing.T) {
+	t.Parallel()
+	servers := lab.Postgres(t, 0)
+	pool := newRig(t, "pgx", servers.DSN(0)).routed(t)
+	openLane(t, pool)
+
+	servers.SetReadOnly(0, true)
+	timing.Eventually(t, func() bool { return writeBriefly(t, pool) != nil })
+	requirePatience(t, pool, func() { servers.SetReadOnly(0, false) })
 }
 
 // The router pings a connection that was idle for a second, so the calls hang before they have one.

@@ -178,3 +178,24 @@ func TestSilentIdleConnectionsOfARouterEndItsCalls(t *testing.T) {
 		calls.Wait()
 	})
 }
+
+// The probe gets no connection, and must free a parked one instead of waiting as for a pooler.
+func TestRouterThatIsFullOfSilentConnectionsRecovers(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		polling, err := pool.Try(t.Context(), increment(t.Context()))
+		require.NoError(t, err)
+		defer fill(t, pool)()
+		r.front.SetTarget(r.server)
+		r.back.Sever()
+		defer r.back.Close()
+
+		poll, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), time.Second)
+		defer cancel()
+		require.Error(t, increment(poll)(polling))
+		polling.Release()
+
+		ctx := timing.Context(t)
+		timing.Eventually(t, func() bool { return pool.Do(ctx, increment(ctx)) == nil })
+	})
+}

@@ -59,7 +59,7 @@ var knownViolations = []knownViolation{
 		text: `hit on \w+ did not work for 1[56]\.\d s: no call returned, or all were refused`,
 	},
 
-	// The same can happen to the electors, whose errors then name the full pool.
+	// The same can happen to the electors.
 	{
 		cells: `router-replica/full-pool\+stall-4s`, law: laws.Back, most: 1,
 		text: `leader on any node did not work for (1[5-9]|2[01])\.\d s: no call returned, or all were refused`,

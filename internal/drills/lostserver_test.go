@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/drills/laws"
@@ -66,30 +67,41 @@ func loseMaster(r *rig, hold func()) {
 
 	r.movePooler(r.relay.Addr(), r.db.replacePrimary())
 	end()
-	r.restartExhaustedPooler()
+	if r.poolerStaysExhausted() {
+		// The manual's remedy counts as a violation, and the laws judge the recovery from it too.
+		r.add(laws.Record{Op: "remedy", End: r.now(), Name: "a restart of the pooler, which had no connection for any client"})
+		r.db.poolers[0].Restart(r.t)
+		end()
+	}
 }
 
-// restartExhaustedPooler applies the manual's remedy if the nodes are not back in time, and the
-// pooler serves no other client either. That is a violation. The last fault then lasts until the
-// restart, so that the laws judge the remedy too.
-func (r *rig) restartExhaustedPooler() {
+// poolerStaysExhausted reports whether the nodes are not back in time, and the pooler serves no
+// other client either, because all its connections still lead to the lost master.
+func (r *rig) poolerStaysExhausted() bool {
 	since := r.now()
 	worked := func(write laws.Record) bool { return write.End > since && write.Err == "" }
 	if r.await(laws.Bound, func(h *laws.History) bool { return slices.ContainsFunc(h.Select("queries", ""), worked) }) {
-		return
+		return false
 	}
 
-	pooler := r.db.poolers[0]
+	source := r.db.poolers[0].DSN(0)
 	ctx, cancel := context.WithTimeout(r.t.Context(), 3*time.Second)
 	defer cancel()
-	_, err := r.db.open("pgx", pooler.DSN(0)).ExecContext(ctx, "SELECT 1")
-	if !errors.Is(err, context.DeadlineExceeded) {
-		return
+	if _, err := r.db.open("pgx", source).ExecContext(ctx, "SELECT 1"); !errors.Is(err, context.DeadlineExceeded) {
+		return false
 	}
 
-	r.add(laws.Record{Op: "remedy", End: r.now(), Name: "a restart of the pooler, which had no connection for any client"})
-	pooler.Restart(r.t)
-	r.update(func(h *laws.History) { h.Faults[len(h.Faults)-1].End = r.now() })
+	var servers []struct{ Database, Addr, Port string }
+	console := sqlx.NewDb(r.db.open("postgres", source+" dbname=pgbouncer"), "postgres")
+	require.NoError(r.t, console.Unsafe().Select(&servers, "SHOW SERVERS"))
+
+	masters := map[string]bool{}
+	for _, s := range servers {
+		if s.Database == "app0" {
+			masters[net.JoinHostPort(s.Addr, s.Port)] = true
+		}
+	}
+	return len(masters) == 1 && masters[r.relay.Addr()]
 }
 
 // loseReplica does the same to the replica, which returns at another address. The routers' checks

@@ -56,7 +56,6 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.5", "writes-stay-on-old-master", "mysql/demotion", `^back: B5 .* calls of queries failed .* read-only`},
 	{"0.1.5", "node-without-pool-leads", "pgx/refused-pool", `^back: B5 .* calls of leader failed .* to a peer`},
 	{"0.1.5", "worker-keeps-silent-pool", "pq/silent-worker", `^guest: .* burst on idler`},
-	{"0.1.5", "pooled-master-stays-lost", "pooled-pgx/lost-master", `^back: .* (queries|reads) on`},
 	{"0.1.5", "pooled-replica-stays-lost", "pooled-pgx/lost-replica", `^honest: .* has not passed again: .* replica`},
 }
 

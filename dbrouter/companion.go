@@ -16,6 +16,14 @@ func (c *handleConn) NoteWrite() { c.h.r.writes.note() }
 // MasterStats implements connbudget.Router.
 func (c *handleConn) MasterStats() sql.DBStats { return c.h.r.top.Load().master.db.Stats() }
 
+// MasterDown implements connbudget.Router.
+func (c *handleConn) MasterDown() bool {
+	s := c.h.r.top.Load().master
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.healthy
+}
+
 // MasterFault implements connbudget.Router.
 func (c *handleConn) MasterFault() (readOnly bool, err error) {
 	s := c.h.r.top.Load().master

@@ -34,6 +34,8 @@ type Router interface {
 	// MasterFault returns why logins to the master fail, or else whether it is read-only. It uses
 	// the results of the last probes, and does no I/O.
 	MasterFault() (readOnly bool, err error)
+	// MasterDown reports whether the probes, which do not use the pool, have found the master down.
+	MasterDown() bool
 	// MasterStats describes the master's pool. The statistics of a handle count calls instead.
 	MasterStats() sql.DBStats
 }

@@ -41,6 +41,9 @@ func inquire(ctx context.Context, pool Pool, timeout time.Duration) *inquiry {
 
 	// A router logs in only now. Until it has, nothing points to a pooler.
 	for !q.endsWithin(maxQueued) && c.borrowing.Load() {
+		if router := RouterOf(pool.DB); router != nil && router.MasterDown() {
+			break // Room in the pool would not help, as during a stall or a pause.
+		}
 		if login.Err() != nil {
 			q.cancel()
 			return nil

@@ -199,3 +199,23 @@ func TestRouterThatIsFullOfSilentConnectionsRecovers(t *testing.T) {
 		timing.Eventually(t, func() bool { return pool.Do(ctx, increment(ctx)) == nil })
 	})
 }
+
+func TestFullRouterKeepsAParkedConnectionDuringAStall(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		polling, err := pool.Try(t.Context(), increment(t.Context()))
+		require.NoError(t, err)
+		defer fill(t, pool)()
+		r.back.Cut()
+		defer r.back.Heal()
+		timing.Eventually(t, connbudget.RouterOf(pool.DB).MasterDown)
+
+		poll, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), time.Second)
+		defer cancel()
+		require.Error(t, increment(poll)(polling))
+		polling.Release()
+
+		// A probe that gave up would close it after about 6 s.
+		require.Never(t, func() bool { return !pool.Busy() }, 9*time.Second, 20*time.Millisecond)
+	})
+}

@@ -31,6 +31,13 @@ var knownViolations = []knownViolation{
 		text: `proxy on web\d made no progress for 1[5-9]\.\d s, but the check "leader" passed`,
 	},
 
+	// The pooler still counts the clients of statements that have timed out, and the routers add
+	// probes throughout the pause.
+	{
+		cells: `two-pgbouncers/paused-pooler`, law: laws.Guest, most: 1,
+		text: `the pooler had (6[7-9]|7[0-3]) clients, and the pools allow 66`,
+	},
+
 	// One node's check still gets a connection that a request returns, so its peer seems to be the
 	// only one whose pool is full.
 	{

@@ -13,6 +13,7 @@ const queueTimeout = 30 * time.Second
 
 // An inquiry is a call of readActivity that is in flight.
 type inquiry struct {
+	conn   *Conn
 	sent   time.Time
 	cancel context.CancelFunc // closes its connection
 	done   chan struct{}
@@ -32,7 +33,7 @@ func inquire(ctx context.Context, pool Pool, timeout time.Duration) *inquiry {
 	}
 	c.NoPark = true
 
-	q := &inquiry{sent: time.Now(), done: make(chan struct{})}
+	q := &inquiry{conn: c, sent: time.Now(), done: make(chan struct{})}
 	ctx, q.cancel = context.WithCancel(ctx)
 	go func() {
 		defer close(q.done)
@@ -40,16 +41,20 @@ func inquire(ctx context.Context, pool Pool, timeout time.Duration) *inquiry {
 	}()
 
 	// A router logs in only now. Until it has, nothing points to a pooler.
-	for !q.endsWithin(maxQueued) && c.borrowing.Load() {
-		if router := RouterOf(pool.DB); router != nil && router.MasterDown() {
-			break // Room in the pool would not help, as during a stall or a pause.
-		}
+	for !q.endsWithin(maxQueued) && q.needsRoom(pool) {
 		if login.Err() != nil {
 			q.cancel()
 			return nil
 		}
 	}
 	return q
+}
+
+// needsRoom reports whether q waits inside a router. Room in the pool would not help while the
+// master is down, as during a stall or a pause.
+func (q *inquiry) needsRoom(pool Pool) bool {
+	router := RouterOf(pool.DB)
+	return q.conn.borrowing.Load() && (router == nil || !router.MasterDown())
 }
 
 func (q *inquiry) endsWithin(timeout time.Duration) bool {
@@ -82,7 +87,7 @@ func (b *budget) askPool(ctx context.Context, pool Pool) (activity, bool) {
 	defer func() { q.cancel() }()
 
 	for !q.endsWithin(probeTimeout) {
-		if !isNew || !b.canWaitInQueue(pool) {
+		if !isNew || q.needsRoom(pool) || !b.canWaitInQueue(pool) {
 			return activity{}, false
 		}
 		if time.Since(q.sent) < inquiryInterval(pool) {

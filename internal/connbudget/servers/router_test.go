@@ -200,22 +200,46 @@ func TestRouterThatIsFullOfSilentConnectionsRecovers(t *testing.T) {
 	})
 }
 
+// parkInOutage fills a router's pool, calls cut, and parks one connection while the master is down.
+func (r *rig) parkInOutage(t *testing.T, cut func()) connbudget.Pool {
+	pool := r.routed(t)
+	polling, err := pool.Try(t.Context(), increment(t.Context()))
+	require.NoError(t, err)
+	t.Cleanup(fill(t, pool))
+
+	cut()
+	t.Cleanup(r.back.Heal)
+	timing.Eventually(t, connbudget.RouterOf(pool.DB).MasterDown)
+
+	poll, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), time.Second)
+	defer cancel()
+	require.Error(t, increment(poll)(polling))
+	polling.Release()
+	return pool
+}
+
 func TestFullRouterKeepsAParkedConnectionDuringAStall(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
-		pool := r.routed(t)
-		polling, err := pool.Try(t.Context(), increment(t.Context()))
-		require.NoError(t, err)
-		defer fill(t, pool)()
-		r.back.Cut()
-		defer r.back.Heal()
-		timing.Eventually(t, connbudget.RouterOf(pool.DB).MasterDown)
-
-		poll, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), time.Second)
-		defer cancel()
-		require.Error(t, increment(poll)(polling))
-		polling.Release()
+		pool := r.parkInOutage(t, r.back.Cut)
 
 		// A probe that gave up would close it after about 6 s.
 		require.Never(t, func() bool { return !pool.Busy() }, 9*time.Second, 20*time.Millisecond)
+	})
+}
+
+func TestFullRouterFreesASilentConnectionAfterAnOutage(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.parkInOutage(t, func() {
+			r.back.Silence()
+			r.back.Cut()
+		})
+		time.Sleep(6 * time.Second) // The connection is then old enough to be closed.
+		r.back.Heal()
+		timing.Eventually(t, func() bool { return !connbudget.RouterOf(pool.DB).MasterDown() })
+
+		// A probe that still waited as for a pooler would ask the full pool every 4 s, for 30 s.
+		before := pool.Stats().WaitCount
+		timing.Eventually(t, func() bool { return !pool.Busy() })
+		require.LessOrEqual(t, pool.Stats().WaitCount-before, int64(2))
 	})
 }

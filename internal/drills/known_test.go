@@ -101,6 +101,13 @@ var knownViolations = []knownViolation{
 			`.*(read-only|read-write mode during recovery).*`,
 	},
 
+	// Long reads that follow each other can keep an old connection in use through all sweeps.
+	{
+		cells: `mysql/demotion`, law: laws.Guest, most: 1,
+		text: `[a-z ]+ on web\d failed, although the event spared it: .*Error 1290 \(HY000\): ` +
+			`The MySQL server is running with the --read-only option so it cannot execute this statement`,
+	},
+
 	// A node that leaves the polls to an older one tries itself after 10 s, and then waits 10 s.
 	{
 		cells: `one-pool-(pgx|mysql)/full-pool`, law: laws.Honest, most: 1,

@@ -101,10 +101,11 @@ var knownViolations = []knownViolation{
 			`.*(read-only|read-write mode during recovery).*`,
 	},
 
-	// Long reads that follow each other can keep an old connection in use through all sweeps.
+	// Long reads that follow each other can keep an old connection in use through all sweeps. The
+	// repair also waits for such connections, but can miss a handover, and gives up after 4 s.
 	{
 		cells: `mysql/demotion`, law: laws.Guest, most: 1,
-		text: `[a-z ]+ on web\d failed, although the event spared it: .*Error 1290 \(HY000\): ` +
+		text: `(queries|commit|enqueue|values|files) on web\d failed, although the event spared it: .*` +
 			`The MySQL server is running with the --read-only option so it cannot execute this statement`,
 	},
 

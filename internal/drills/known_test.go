@@ -80,15 +80,15 @@ var knownViolations = []knownViolation{
 		text: `proxy on web\d failed, although the event spared it: Post "[^"]+": context deadline exceeded`,
 	},
 
-	// A new connection responds before the old ones after the stall, so a router replaces its pool.
-	// The old pool keeps the sessions of its blocked calls.
+	// After the stall, the search for a master hears from a new connection first, so a router
+	// replaces its pool. The old pool keeps the sessions of its blocked calls.
 	{
-		cells: `router-(pgx|pq)/full-pool\+stall-4s`, law: laws.Guest, most: 1,
+		cells: `router-pq/full-pool\+stall-4s`, law: laws.Guest, most: 1,
 		text: `the server had 7\d sessions, and the pools allow 69`,
 	},
 	{
 		cells: `router-replica/full-pool\+stall-4s`, law: laws.Guest, most: 1,
-		text: `the server had (5[5-9]|6\d) sessions, and the pools allow 54`,
+		text: `the server had 6[0-6] sessions, and the pools allow 54`,
 	},
 
 	// lib/pq keeps the connections of calls that have timed out, so the pooler keeps all of its own

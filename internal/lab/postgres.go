@@ -26,6 +26,12 @@ wal_init_zero = off
 wal_receiver_status_interval = 1s
 `
 
+// smallSample makes ANALYZE read 3,000 rows of a table instead of 30,000. Clusters with standbys
+// get it, because their tests bound the times of nodes that share the cores. With the default,
+// autovacuum takes a core for seconds to compute the expressions of a large text index. A single
+// server keeps the default, on which the tests of query plans rely.
+const smallSample = "default_statistics_target = 10\n"
+
 // postgresEngine is one version of PostgreSQL.
 type postgresEngine struct{ program }
 
@@ -117,13 +123,18 @@ func (c *PostgresCluster) start(dir, bin string, standbys int) error {
 		}
 		return nil
 	}
-	if err := begin(0, settings); err != nil {
+
+	conf := settings
+	if standbys > 0 {
+		conf += smallSample
+	}
+	if err := begin(0, conf); err != nil {
 		return err
 	}
 	var others errgroup.Group
 	for i := 1; i <= standbys; i++ {
 		others.Go(func() error {
-			return begin(i, settings+fmt.Sprintf("primary_conninfo = '%s'\n", c.conninfo(i, 0)))
+			return begin(i, conf+fmt.Sprintf("primary_conninfo = '%s'\n", c.conninfo(i, 0)))
 		})
 	}
 	if err := others.Wait(); err != nil {

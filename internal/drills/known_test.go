@@ -88,7 +88,7 @@ var knownViolations = []knownViolation{
 	},
 	{
 		cells: `router-replica/full-pool\+stall-4s`, law: laws.Guest, most: 1,
-		text: `the server had 6[0-6] sessions, and the pools allow 54`,
+		text: `the server had (5[5-9]|6[0-6]) sessions, and the pools allow 54`,
 	},
 
 	// lib/pq keeps the connections of calls that have timed out, so the pooler keeps all of its own

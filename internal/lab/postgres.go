@@ -19,17 +19,17 @@ import (
 	"github.com/nines-go/nines/internal/engine"
 )
 
-// settings is the postgresql.conf of every server.
+// settings is the part of postgresql.conf that all servers share.
 const settings = engine.PostgresSettings + `dynamic_shared_memory_type = mmap
 wal_keep_size = 256MB
 wal_init_zero = off
 wal_receiver_status_interval = 1s
 `
 
-// smallSample makes ANALYZE read 3,000 rows of a table instead of 30,000. Clusters with standbys
-// get it, because their tests bound the times of nodes that share the cores. With the default,
-// autovacuum takes a core for seconds to compute the expressions of a large text index. A single
-// server keeps the default, on which the tests of query plans rely.
+// smallSample makes ANALYZE read up to 3,000 rows of a table instead of 30,000. Clusters with
+// standbys get it. With the default, autovacuum computes the expressions of the soak's text indexes
+// for seconds, on a core that the nodes need. A single server keeps the default, on which the tests
+// of query plans rely.
 const smallSample = "default_statistics_target = 10\n"
 
 // postgresEngine is one version of PostgreSQL.

@@ -53,6 +53,15 @@ var knownViolations = []knownViolation{
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},
 
+	// The peak fills the shared pools of both nodes. Each free connection goes to a random waiter, so
+	// one node's check can run out of time while that of its peer passes.
+	{
+		cells: `tcp/busy-logins`, law: laws.Honest, most: 1,
+		text: `web\d was unready without a fault of its own, in ([2-9]|10) probes: 503 Service Unavailable: database pool: ` +
+			`(the check has not returned within 2s|` +
+			`nines: database: (the connection pool is full|the database has not responded in time): context deadline exceeded)`,
+	},
+
 	// The driver's timeout for a new connection does not grow with the wait for a processor.
 	{
 		cells: `tcp/waking-jobs`, law: laws.Honest, most: 1,

@@ -123,8 +123,7 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
-	ctx := connbudget.FirstInPart(connbudget.WithTask(c.runCtx, "claim"))
-	ctx, cancel := cpulag.WithTimeout(ctx, c.times.queryTimeout)
+	ctx, cancel := cpulag.WithTimeout(connbudget.WithTask(c.runCtx, "claim"), c.times.queryTimeout)
 	jobs, wait, err := c.store.Claims().Claim(ctx, req)
 	cancel()
 
@@ -156,8 +155,6 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 
 // run claims jobs until ctx ends.
 func (c *claimer) run(ctx context.Context) {
-	// A job starts after several statements. In a peak, each would wait for all other loops.
-	ctx = connbudget.FirstInPart(ctx)
 	idle := func(wait time.Duration) bool { return wait == c.poll && c.idle.covers(wait) }
 	c.loopUnless(ctx, "claim", c.wakeup, idle, tracked(&c.claiming, c.round))
 }

@@ -48,11 +48,10 @@
 //
 // # Marks of a context
 //
-// Four marks of its context decide how a statement gets a connection:
+// Three marks of its context decide how a statement gets a connection:
 //
 //   - Housekeeping, Poll, UrgentPoll and Sweep set its priority at the gate, and WithTask names its
 //     loop. Each of them makes it background work. Any other statement is the program's.
-//   - FirstInPart lets it overtake the other loops of its part.
 //   - SideWork and MixedWork say against which bound of its part it counts.
 //   - OnProgramPool keeps background work off the second pool.
 //

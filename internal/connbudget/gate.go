@@ -56,7 +56,7 @@ func (p Pool) awaitTurn(ctx context.Context) (*turn, error) {
 		return nil, nil
 	}
 
-	t := p.ref().enqueue(ctx, p.Part)
+	t := p.ref().enqueue(p.Part, classOf(ctx), scopeOf(ctx))
 	if closed(t.ready) {
 		return t, nil
 	}
@@ -123,29 +123,19 @@ func (p Pool) Admit(ctx context.Context) (done func(), err error) {
 }
 
 // enqueue returns a new turn, which takes over the caller's reference to b.
-func (b *budget) enqueue(ctx context.Context, part any) *turn {
-	t := &turn{budget: b, part: part, class: classOf(ctx), scope: scopeOf(ctx), ready: make(chan struct{})}
+func (b *budget) enqueue(part any, class class, scope scope) *turn {
+	t := &turn{budget: b, part: part, class: class, scope: scope, ready: make(chan struct{})}
 	t.aging = t.setAfter(overdueAfter, &t.overdue)
 
 	mu.Lock()
 	defer mu.Unlock()
-	b.queue = slices.Insert(b.queue, b.placeLocked(ctx, t), t)
+	if class == urgentPoll {
+		b.queue = slices.Insert(b.queue, 0, t)
+	} else {
+		b.queue = append(b.queue, t)
+	}
 	b.admitLocked()
 	return t
-}
-
-// placeLocked returns the index at which a new turn joins the queue.
-func (g *gate) placeLocked(ctx context.Context, t *turn) int {
-	if t.class == urgentPoll {
-		return 0
-	}
-
-	if isFirstInPart(ctx) {
-		if i := slices.IndexFunc(g.queue, func(other *turn) bool { return other.part == t.part }); i >= 0 {
-			return i
-		}
-	}
-	return len(g.queue)
 }
 
 // admitLocked admits every turn of the queue for which there is room.

@@ -4,14 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/connbudget"
@@ -63,89 +60,6 @@ func TestUrgentPollTakesTheNextTurn(t *testing.T) {
 		synctest.Wait()
 
 		require.Equal(t, 150*time.Millisecond, occupy(connbudget.UrgentPoll(t.Context()), t, partOf(db, "urgent"), 0))
-	})
-}
-
-// crowd keeps a part's connections busy with loops whose statements take a second each. The result
-// stops them, and returns the longest wait of any.
-func crowd(t *testing.T, pool connbudget.Pool, loops int) (stop func() time.Duration) {
-	var stopped atomic.Bool
-	var running sync.WaitGroup
-	longest := make([]time.Duration, loops)
-	for i := range loops {
-		running.Go(func() {
-			for !stopped.Load() {
-				longest[i] = max(longest[i], pass(connbudget.Poll(t.Context()), t, pool))
-			}
-		})
-		time.Sleep(time.Millisecond)
-	}
-
-	return func() time.Duration {
-		stopped.Store(true)
-		running.Wait()
-		return slices.Max(longest)
-	}
-}
-
-// pass runs a statement of a second, and returns how long it waited for a connection.
-func pass(ctx context.Context, t *testing.T, pool connbudget.Pool) (waited time.Duration) {
-	began := time.Now()
-	assert.NoError(t, pool.Do(ctx, func(*connbudget.Conn) error {
-		waited = time.Since(began)
-		time.Sleep(time.Second)
-		return nil
-	}))
-	return waited
-}
-
-func TestFirstInPartTakesItsPartsNextTurn(t *testing.T) {
-	for name, mark := range map[string]func(context.Context) context.Context{
-		"poll": connbudget.Poll,
-		"work": func(ctx context.Context) context.Context { return connbudget.WithTask(ctx, "claim") },
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			db, _ := newServer(t, 16)
-			jobs := partOf(db, "jobs")
-			defer crowd(t, jobs, 8)()
-
-			require.Greater(t, pass(mark(t.Context()), t, jobs), 2*time.Second, name)
-			for range 20 {
-				require.LessOrEqual(t, pass(connbudget.FirstInPart(mark(t.Context())), t, jobs), time.Second, name)
-			}
-			require.Equal(t, 2, db.Stats().OpenConnections, name)
-		})
-	}
-}
-
-func TestFirstInPartLeavesEverySecondTurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		db, _ := newServer(t, 16)
-		jobs := partOf(db, "jobs")
-		const loops = 8
-		occupy(connbudget.Sweep(t.Context()), t, jobs, 90*time.Second) // The loops share one connection.
-		stop := crowd(t, jobs, loops)
-
-		for range 30 {
-			pass(connbudget.FirstInPart(connbudget.WithTask(t.Context(), "claim")), t, jobs)
-		}
-		require.Less(t, stop(), 2*loops*time.Second)
-	})
-}
-
-func TestFirstInPartWaitsForThePollsOfOtherParts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		db, _ := newServer(t, 16)
-		const short = 100 * time.Millisecond
-		poll := connbudget.Poll(t.Context())
-		var polls sync.WaitGroup
-		defer polls.Wait()
-		for _, part := range []string{"a", "b", "c", "d", "jobs", "jobs"} {
-			polls.Go(func() { occupy(poll, t, partOf(db, part), short) })
-			synctest.Wait()
-		}
-
-		require.Equal(t, 2*short, occupy(connbudget.FirstInPart(poll), t, partOf(db, "jobs"), 0))
 	})
 }
 

@@ -50,17 +50,6 @@ func Sweep(ctx context.Context) context.Context {
 // IsHousekeeping reports whether ctx derives from Housekeeping or one of its variants.
 func IsHousekeeping(ctx context.Context) bool { return ctx.Value(housekeepingKey{}) != nil }
 
-type firstInPartKey struct{}
-
-// FirstInPart returns a context whose statements overtake the waiting ones of their own part. They
-// obey the same bounds. Only one goroutine of a part may use it: that one is not in the queue when
-// it releases a connection, so the part's other loops get at least every second turn.
-func FirstInPart(ctx context.Context) context.Context {
-	return context.WithValue(ctx, firstInPartKey{}, true)
-}
-
-func isFirstInPart(ctx context.Context) bool { return ctx.Value(firstInPartKey{}) != nil }
-
 // A scope says against which bounds of its part a statement counts.
 type scope int
 

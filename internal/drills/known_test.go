@@ -53,6 +53,13 @@ var knownViolations = []knownViolation{
 			`database pool: nines: database: the connection pool is full: context deadline exceeded`,
 	},
 
+	// Each statement before a job's start waits for the runner's other loops, which share two
+	// connections, and then for the full pool.
+	{
+		cells: `tcp/busy-logins`, law: laws.Back, most: 1,
+		text: `web\d started no job during the peak`,
+	},
+
 	// The peak fills the shared pools of both nodes. Each free connection goes to a random waiter, so
 	// one node's check can run out of time while that of its peer passes.
 	{

@@ -54,16 +54,16 @@ var knownViolations = []knownViolation{
 	},
 
 	// Each statement before a job's start waits for the runner's other loops, which share two
-	// connections, and then for the full pool.
+	// connections, and then for the full pool. A runner that stays stuck breaks Guest too.
 	{
 		cells: `tcp/busy-logins`, law: laws.Back, most: 1,
 		text: `web\d started no job during the peak`,
 	},
 
 	// The peak fills the shared pools of both nodes. Each free connection goes to a random waiter, so
-	// one node's check can run out of time while that of its peer passes.
+	// one node's check can run out of time while that of its peer passes. Both can meet that in turn.
 	{
-		cells: `tcp/busy-logins`, law: laws.Honest, most: 1,
+		cells: `tcp/busy-logins`, law: laws.Honest, most: 2,
 		text: `web\d was unready without a fault of its own, in ([2-9]|10) probes: 503 Service Unavailable: database pool: ` +
 			`(the check has not returned within 2s|` +
 			`nines: database: (the connection pool is full|the database has not responded in time): context deadline exceeded)`,

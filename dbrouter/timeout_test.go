@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
-	"encoding/binary"
 	"net"
 	"strings"
 	"testing"
@@ -45,21 +44,17 @@ func enginesOf(t *testing.T, all map[string]func(testing.TB) (string, string), w
 	for name, fresh := range all {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			fn(t, newEngine(t, name, fresh))
+			e := engine{name: name}
+			if e.driver, e.dsn = fresh(t); name == "pgx" {
+				e.driver = name
+			}
+			e.bare = dbrouter.Direct(e.driver, e.dsn)
+			t.Cleanup(func() { e.bare.Close() })
+			e.bare.MustExec("CREATE TABLE t (id int PRIMARY KEY, v int)")
+			e.bare.MustExec("INSERT INTO t VALUES (1, 0)")
+			fn(t, e)
 		})
 	}
-}
-
-func newEngine(t *testing.T, name string, fresh func(testing.TB) (string, string)) engine {
-	e := engine{name: name}
-	if e.driver, e.dsn = fresh(t); name == "pgx" {
-		e.driver = name
-	}
-	e.bare = dbrouter.Direct(e.driver, e.dsn)
-	t.Cleanup(func() { e.bare.Close() })
-	e.bare.MustExec("CREATE TABLE t (id int PRIMARY KEY, v int)")
-	e.bare.MustExec("INSERT INTO t VALUES (1, 0)")
-	return e
 }
 
 func (e engine) config() dbrouter.Config {
@@ -103,14 +98,14 @@ func queryInt(ctx context.Context, t *testing.T, db rowQuerier, query string, ar
 func TestTimeouts(t *testing.T) {
 	t.Parallel()
 	engines(t, false, func(t *testing.T, e engine) {
-		t.Run("a write ends on the server", func(t *testing.T) { testTimedOutWriteEnds(t, e, e.config()) })
+		t.Run("a write ends on the server", func(t *testing.T) { testTimedOutWriteEnds(t, e) })
 		t.Run("a lower limit is kept", func(t *testing.T) { testLowerTimeoutIsKept(t, e) })
 		t.Run("one call's limit", func(t *testing.T) { testCallTimeout(t, e) })
 	})
 }
 
-func testTimedOutWriteEnds(t *testing.T, e engine, cfg dbrouter.Config) {
-	ctx := t.Context()
+func testTimedOutWriteEnds(t *testing.T, e engine) {
+	ctx, cfg := t.Context(), e.config()
 	cfg.QueryTimeout = 300 * time.Millisecond
 	r := open(t, cfg)
 	blocker := e.bare.MustBegin()
@@ -139,53 +134,6 @@ func testTimedOutWriteEnds(t *testing.T, e engine, cfg dbrouter.Config) {
 	require.NoError(t, blocker.Commit())
 	require.Zero(t, queryInt(ctx, t, e.bare, "SELECT v FROM t FOR UPDATE"))
 	require.Zero(t, r.CallsInFlight())
-}
-
-// slowSessionList is a connection to MySQL that imitates a busy server: it adds half a second to each
-// query for a session.
-type slowSessionList struct{ net.Conn }
-
-func (c slowSessionList) Write(packet []byte) (int, error) {
-	const header = 4 // three bytes of length, and a sequence number
-	slow := bytes.Clone(packet)
-	if bytes.Contains(packet, []byte(" WHERE ID = ")) {
-		slow = append(slow, " HAVING SLEEP(0.5) = 0"...)
-		binary.LittleEndian.PutUint16(slow, uint16(len(slow)-header))
-	}
-	if _, err := c.Conn.Write(slow); err != nil {
-		return 0, err
-	}
-	return len(packet), nil
-}
-
-// Only MySQL needs the session, because the other servers end the write themselves.
-func TestTimedOutWriteEndsIfItsSessionIsSlowToFind(t *testing.T) {
-	t.Parallel()
-	network := t.Name()
-	mysql.RegisterDialContext(network, func(ctx context.Context, addr string) (net.Conn, error) {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-		return slowSessionList{c}, err
-	})
-
-	for name, fresh := range lab.Databases() {
-		if !strings.HasPrefix(name, "mysql") {
-			continue
-		}
-
-		t.Run(name, func(t *testing.T) {
-			e := newEngine(t, name, fresh)
-			cfg := e.config()
-			cfg.Connector = func(dsn string) (driver.Connector, error) {
-				parsed := must(mysql.ParseDSN(dsn))
-				parsed.Net = network
-				return mysql.NewConnector(parsed)
-			}
-			t.Run("the router's limit", func(t *testing.T) { testTimedOutWriteEnds(t, e, cfg) })
-
-			cfg.DataSource = withParam(e.dsn, "max_execution_time=400")
-			t.Run("the data source's limit", func(t *testing.T) { testTimedOutWriteEnds(t, e, cfg) })
-		})
-	}
 }
 
 func testLowerTimeoutIsKept(t *testing.T, e engine) {

@@ -16,10 +16,7 @@ import (
 // reach another server, or the same one after a restart, where the number belongs to someone else.
 // id is an SQL expression.
 func describeSession(ctx context.Context, conn driver.Conn, id string) (string, error) {
-	// The hint replaces the session's statement timeout with DialTimeout. A busy server could exceed
-	// a short one, and a write of that session would then outlast its own timeout.
-	const query = "SELECT /*+ MAX_EXECUTION_TIME(10000) */ CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) " +
-		"FROM %s WHERE ID = %s"
+	const query = "SELECT CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) FROM %s WHERE ID = %s"
 	session, err := queryValue(ctx, conn, fmt.Sprintf(query, "information_schema.PROCESSLIST", id))
 	// MySQL 9 fails to read that table while any session of the user runs a statement with binary
 	// data or a four-byte character. The other table is empty if the Performance Schema is off.

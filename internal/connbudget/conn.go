@@ -52,6 +52,7 @@ type Conn struct {
 	late   *call // the statement that its caller has given up, if any
 
 	borrowing atomic.Bool // see NoteBorrowing
+	queued    atomic.Bool // the late statement was borrowing at or after its deadline
 }
 
 // A call is one call of the driver. It has a context of its own, so that the end of the caller's
@@ -66,7 +67,6 @@ type call struct {
 
 	// These are set once the call is late.
 	failure  error // what its caller received
-	queued   bool  // it was still borrowing, so it proves no silence
 	cleanups []func(context.Context) error
 	parked   *parked // nil if the call was canceled at once
 }
@@ -82,10 +82,18 @@ type borrowerKey struct{}
 
 // NoteBorrowing records whether the call with ctx waits for a connection or for a master, and
 // returns the previous state. A router's sql.Conn borrows a connection only in its first call,
-// which the server cannot list until then.
+// which the server cannot list until then. A late call that has such a wait proves no silence.
 func NoteBorrowing(ctx context.Context, borrowing bool) (was bool) {
 	c, ok := ctx.Value(borrowerKey{}).(*Conn)
-	return ok && c.borrowing.Swap(borrowing)
+	if !ok {
+		return false
+	}
+
+	was = c.borrowing.Swap(borrowing)
+	if borrowing {
+		c.queued.Store(true)
+	}
+	return was
 }
 
 // run calls fn with the context of k, and waits for it until ctx ends. After a late call it sends
@@ -131,8 +139,13 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 // program's own calls have no bound, so they would fill its pool if PostgreSQL parked them too.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
-	k.queued = c.borrowing.Load()
 	k.failure = c.budget.lateError(ctx)
+
+	// Earlier waits do not count. In this order, one that begins meanwhile is not missed.
+	c.queued.Store(false)
+	if c.borrowing.Load() {
+		c.queued.Store(true)
+	}
 
 	timedOut := ctx.Err() != context.Canceled
 	clientMayStay := c.pool.Governs(ctx) && c.budget.attended()

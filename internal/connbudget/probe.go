@@ -214,7 +214,7 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 		}
 
 		if b.abortLocked(p) && !p.running && !seen.hidden {
-			silent = silent || !p.call.queued
+			silent = silent || !p.conn.queued.Load()
 			if !seen.locked {
 				b.cause = causeQueue
 			}

@@ -153,6 +153,42 @@ func TestWaitForAMasterEndsNoCallOfTheProgram(t *testing.T) {
 	requirePatience(t, pool, func() { servers.SetReadOnly(0, false) })
 }
 
+// The statement is in flight at its deadline, and begins to wait for a master afterwards.
+func TestLateRefusalOfAMasterEndsNoCallOfTheProgram(t *testing.T) {
+	t.Parallel()
+	servers := lab.Postgres(t, 0)
+	r := newRig(t, "pgx", servers.DSN(0))
+	pool := r.routed(t)
+	openLane(t, pool)
+	require.NoError(t, pool.Do(t.Context(), increment(t.Context())))
+
+	servers.SetReadOnly(0, true)
+	r.back.Cut()
+	require.Error(t, writeBriefly(t, pool))
+	r.back.Heal()
+	requirePatience(t, pool, func() { servers.SetReadOnly(0, false) })
+}
+
+// The router's ping is in flight at the deadline. It then fails, and the call waits for a login.
+func TestLateEndOfAnIdleConnectionEndsNoCallOfTheProgram(t *testing.T) {
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		openLane(t, pool)
+		idle := proxy(t, r.server)
+		r.front.SetTarget(idle.Addr())
+		require.NoError(t, pool.Do(t.Context(), increment(t.Context())))
+		time.Sleep(1100 * time.Millisecond) // The router then pings the connection before it uses it.
+
+		logins := proxy(t, r.server)
+		logins.Cut()
+		r.front.SetTarget(logins.Addr())
+		idle.Cut()
+		require.Error(t, writeBriefly(t, pool))
+		idle.Close()
+		requirePatience(t, pool, logins.Heal)
+	})
+}
+
 // The router pings a connection that was idle for a second, so the calls hang before they have one.
 func TestSilentIdleConnectionsOfARouterEndItsCalls(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {

@@ -51,8 +51,9 @@ type Conn struct {
 	dirty  bool  // a cleanup has failed, or see Spoil
 	late   *call // the statement that its caller has given up, if any
 
-	borrowing atomic.Bool // see NoteBorrowing
-	queued    atomic.Bool // the late statement was borrowing at or after its deadline
+	// See NoteBorrowing.
+	borrowing  atomic.Bool
+	borrowedAt atomic.Pointer[time.Time] // when the last wait ended; nil if there was none
 }
 
 // A call is one call of the driver. It has a context of its own, so that the end of the caller's
@@ -82,18 +83,26 @@ type borrowerKey struct{}
 
 // NoteBorrowing records whether the call with ctx waits for a connection or for a master, and
 // returns the previous state. A router's sql.Conn borrows a connection only in its first call,
-// which the server cannot list until then. A late call that has such a wait proves no silence.
+// which the server cannot list until then.
 func NoteBorrowing(ctx context.Context, borrowing bool) (was bool) {
 	c, ok := ctx.Value(borrowerKey{}).(*Conn)
 	if !ok {
 		return false
 	}
 
-	was = c.borrowing.Swap(borrowing)
-	if borrowing {
-		c.queued.Store(true)
+	if !borrowing {
+		now := time.Now()
+		c.borrowedAt.Store(&now)
 	}
-	return was
+	return c.borrowing.Swap(borrowing)
+}
+
+// sentAt returns when k began, or else when its last wait inside a router ended.
+func (c *Conn) sentAt(k *call) time.Time {
+	if at := c.borrowedAt.Load(); at != nil && at.After(k.sent) {
+		return *at
+	}
+	return k.sent
 }
 
 // run calls fn with the context of k, and waits for it until ctx ends. After a late call it sends
@@ -140,12 +149,6 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
 	k.failure = c.budget.lateError(ctx)
-
-	// Earlier waits do not count. In this order, one that begins meanwhile is not missed.
-	c.queued.Store(false)
-	if c.borrowing.Load() {
-		c.queued.Store(true)
-	}
 
 	timedOut := ctx.Err() != context.Canceled
 	clientMayStay := c.pool.Governs(ctx) && c.budget.attended()

@@ -114,6 +114,29 @@ func TestSilentConnectionsAreReplacedTogether(t *testing.T) {
 	}
 }
 
+func TestAgeOfAStatementCountsFromTheEndOfItsWaitInARouter(t *testing.T) {
+	for cause, silent := range map[string]bool{"wait for a lock": false, "gone silent": true} {
+		synctest.Test(t, func(t *testing.T) {
+			db, s := newServer(t, 16)
+			s.borrowsFor, s.listsAfter, s.locked = 2800*time.Millisecond, time.Second, true
+			pool := connbudget.Pool{DB: db, Dialect: dialect.MySQL}
+			if silent {
+				openAll(t, db)
+				s.with(func() { s.era++ })
+			}
+
+			began := time.Now()
+			go func() { _ = write(t, pool, 3*time.Second) }()
+			require.ErrorContains(t, write(t, pool, time.Minute), cause)
+			if silent {
+				require.Less(t, time.Since(began), 15*time.Second)
+			} else {
+				require.Equal(t, time.Minute, time.Since(began))
+			}
+		})
+	}
+}
+
 func TestLateTransactionIsRolledBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, s := newServer(t, 16)

@@ -47,6 +47,7 @@ type parked struct {
 	conn *Conn
 	call *call
 	task task
+	sent time.Time // the result of Conn.sentAt when the call became late
 	// reservation tells the lane's connections from those with a Home. It is "" for a borrowed one.
 	reservation string
 
@@ -59,6 +60,12 @@ func (p *parked) cancelable() bool {
 	return p.reservation == "" && p.conn.pool.Dialect == dialect.Postgres
 }
 
+// queued reports whether the call has waited inside a router while it was parked. It then proves no
+// silence, because the server may not have had it yet.
+func (p *parked) queued() bool {
+	return p.conn.borrowing.Load() || p.conn.sentAt(p.call).After(p.sent)
+}
+
 // attended reports whether the pool has a Share, whose end closes the parked connections.
 func (b *budget) attended() bool {
 	mu.Lock()
@@ -68,7 +75,7 @@ func (b *budget) attended() bool {
 
 // park records a late call. A connection of the lane leaves that, so that it gets a replacement.
 func (b *budget) park(c *Conn, k *call, t task) *parked {
-	p := &parked{conn: c, call: k, task: t, since: time.Now()}
+	p := &parked{conn: c, call: k, task: t, sent: c.sentAt(k), since: time.Now()}
 	mu.Lock()
 	if c.inLane {
 		p.reservation = "lane"

@@ -146,7 +146,7 @@ func (b *budget) parkedNow() []*parked {
 // alone cannot tell a dead connection from a lock or a stall.
 func (b *budget) probe(pool Pool) {
 	ctx := Housekeeping(context.Background())
-	suspects := slices.DeleteFunc(b.parkedNow(), func(p *parked) bool { return time.Since(p.call.sent) < listedAfter })
+	suspects := slices.DeleteFunc(b.parkedNow(), func(p *parked) bool { return time.Since(p.sent) < listedAfter })
 
 	seen, poolWorks := b.askPool(ctx, pool)
 	responded := poolWorks
@@ -213,8 +213,9 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 			continue
 		}
 
+		queued := p.queued() // After the abort, even a silent call may return to the router's pool.
 		if b.abortLocked(p) && !p.running && !seen.hidden {
-			silent = silent || !p.conn.queued.Load()
+			silent = silent || !queued
 			if !seen.locked {
 				b.cause = causeQueue
 			}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
 // server imitates MySQL and its driver, for simulated time: a statement that waits for a lock keeps
@@ -19,7 +21,9 @@ type server struct {
 	era             int  // the connections of earlier eras are silent
 	closesOld       bool // they are closed instead
 	ended           bool
-	afterRunning    error // is reported for each statement that has run
+	afterRunning    error         // is reported for each statement that has run
+	borrowsFor      time.Duration // how long an UPDATE first waits, as inside a router
+	listsAfter      time.Duration // how long a statement waits for the lock before it is listed
 
 	connects, closes int
 	waiting          []string // the statements that have waited for the lock
@@ -81,6 +85,12 @@ type session struct {
 
 func (c *session) run(ctx context.Context, query string) (err error) {
 	s := c.s
+	if s.borrowsFor > 0 && strings.HasPrefix(query, "UPDATE") {
+		connbudget.NoteBorrowing(ctx, true)
+		time.Sleep(s.borrowsFor)
+		connbudget.NoteBorrowing(ctx, false)
+	}
+
 	s.with(func() {
 		if s.closesOld && c.era < s.era {
 			err = driver.ErrBadConn
@@ -90,6 +100,7 @@ func (c *session) run(ctx context.Context, query string) (err error) {
 		err = s.waitWhile(ctx, func() bool { return s.stalled || c.era < s.era })
 	}
 	if err == nil && strings.HasPrefix(query, "UPDATE") {
+		time.Sleep(s.listsAfter)
 		s.with(func() {
 			if s.locked {
 				s.waiting = append(s.waiting, query)

@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -169,7 +170,7 @@ func TestLateRefusalOfAMasterEndsNoCallOfTheProgram(t *testing.T) {
 	requirePatience(t, pool, func() { servers.SetReadOnly(0, false) })
 }
 
-// The router's ping is in flight at the deadline. It then fails, and the call waits for a login.
+// The call is on the wire at its deadline. Its connection then ends, and it waits for a login.
 func TestLateEndOfAnIdleConnectionEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
@@ -177,19 +178,60 @@ func TestLateEndOfAnIdleConnectionEndsNoCallOfTheProgram(t *testing.T) {
 		idle := proxy(t, r.server)
 		r.front.SetTarget(idle.Addr())
 		require.NoError(t, pool.Do(t.Context(), increment(t.Context())))
-		time.Sleep(1100 * time.Millisecond) // The router then pings the connection before it uses it.
 
 		logins := proxy(t, r.server)
 		logins.Cut()
 		r.front.SetTarget(logins.Addr())
 		idle.Cut()
-		require.Error(t, writeBriefly(t, pool))
+
+		ctx, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), 300*time.Millisecond)
+		defer cancel()
+		require.Error(t, connbudget.QueryRow(ctx, pool, `SELECT n FROM nines_test`).Scan(new(int)))
 		idle.Close()
 		requirePatience(t, pool, logins.Heal)
 	})
 }
 
-// The router pings a connection that was idle for a second, so the calls hang before they have one.
+// The server lists a statement only when it has run for a second, however long it has waited before.
+func TestWaitUntilShortlyBeforeTheDeadlineEndsNoCallOfTheProgram(t *testing.T) {
+	if !timing.Long() {
+		t.Skip("the statement must start within half a second, so it is left to make chaos")
+	}
+	onEachDriver(t, func(t *testing.T, r *rig) {
+		pool := r.routed(t)
+		openLane(t, pool)
+		request, err := pool.Try(t.Context(), increment(t.Context()))
+		require.NoError(t, err)
+		defer request.Release()
+		release := fill(t, pool)
+
+		lock := r.admin.MustBegin()
+		defer lock.Rollback()
+		lock.MustExec(`UPDATE nines_test SET n=0`)
+		patient := make(chan error, 1)
+		go func() {
+			_, err := request.ExecContext(t.Context(), `DELETE FROM nines_test`)
+			patient <- err
+		}()
+
+		slow := `UPDATE nines_test SET n=n+1`
+		if r.dialect == dialect.Postgres {
+			slow = `SELECT pg_sleep(4)` // A wait for a lock would be listed at once.
+		}
+		ctx, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), 2*time.Second)
+		defer cancel()
+		time.AfterFunc(1800*time.Millisecond, release)
+		_, err = pool.ExecContext(ctx, slow)
+		assert.Error(t, err)
+
+		time.Sleep(5 * time.Second) // A silent connection would end the other calls by then.
+		assert.NoError(t, lock.Rollback())
+		require.NoError(t, <-patient)
+	})
+}
+
+// On PostgreSQL, the router pings a connection that was idle for a second, so the calls hang
+// before they have one.
 func TestSilentIdleConnectionsOfARouterEndItsCalls(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)

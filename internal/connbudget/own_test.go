@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 func TestUrgentShareKeepsItsConnectionOnlyInAPeak(t *testing.T) {
@@ -88,4 +89,88 @@ func TestBackgroundPoolKeepsAConnectionForTheElectorInAPeak(t *testing.T) {
 			require.Equal(t, 2, keptAfterARound())
 		})
 	}
+}
+
+// silenceAllButTheLinks returns the Shares of a full pool whose other connections are silent. The
+// links have parked one, and have a replacement that works. Three more are parked for the others.
+func silenceAllButTheLinks(t *testing.T) (links *connbudget.Share, others []*connbudget.Share, s *server) {
+	db, s := newServer(t, 8)
+	links = join(t, db)
+	links.KeepOwn()
+	require.NoError(t, write(t, links, time.Second))
+
+	var held []*connbudget.Conn
+	for range 3 {
+		others = append(others, join(t, db))
+		held = append(held, take(t, others[len(held)]))
+	}
+	require.NoError(t, write(t, links, time.Second))
+	for db.Stats().InUse < 7 {
+		conn, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		t.Cleanup(func() { conn.Close() })
+	}
+
+	s.with(func() { s.era++ })
+	require.Error(t, write(t, links, 100*time.Millisecond))
+	require.NoError(t, write(t, links, 100*time.Millisecond))
+	for _, c := range held {
+		_, err := c.ExecContext(within(t, 100*time.Millisecond), update)
+		require.Error(t, err)
+		c.Release()
+	}
+	require.Equal(t, 8, db.Stats().InUse)
+	return links, others, s
+}
+
+func TestLinksKeepUsingTheirReplacementWhileOthersAreParked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		links, _, _ := silenceAllButTheLinks(t)
+		for range 100 {
+			require.NoError(t, write(t, links, 100*time.Millisecond))
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
+}
+
+// No probe can run on the connection of the links, so only closing a parked one makes room.
+func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, others, s := silenceAllButTheLinks(t)
+		time.Sleep(4 * time.Second)
+		s.with(func() { require.Zero(t, s.closes, "a short stall costs no connection") })
+
+		time.Sleep(5 * time.Second)
+		for _, share := range others {
+			require.NoError(t, write(t, share, 100*time.Millisecond))
+		}
+	})
+}
+
+func TestLockCostsTheLinksOneReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := newServer(t, 8)
+		var shares []*connbudget.Share
+		for range 3 {
+			share := connbudget.Join(db, dialect.MySQL, 0)
+			defer share.Close()
+			shares = append(shares, share)
+		}
+		links := shares[0]
+		links.KeepOwn()
+		require.NoError(t, write(t, links, time.Second))
+
+		s.set(&s.locked, true)
+		for range 60 {
+			for _, share := range shares {
+				require.Error(t, write(t, share, time.Second))
+				ctx := within(t, 100*time.Millisecond)
+				_ = links.Do(ctx, func(*connbudget.Conn) error { return nil }) // The lock lets reads pass.
+			}
+		}
+		s.with(func() {
+			require.LessOrEqual(t, len(s.waiting), 5)
+			require.Zero(t, s.closes)
+		})
+	})
 }

@@ -75,6 +75,9 @@ func (s *Share) Close() {
 
 	b := s.budget
 	b.shares--
+	if s.wantsOwn {
+		b.keepers--
+	}
 	if b.slots > b.maxSlots() {
 		b.slots--
 		b.reserved--

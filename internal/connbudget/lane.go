@@ -22,7 +22,6 @@ const (
 type lane struct {
 	idle     chan *Conn
 	shares   int
-	keepers  int       // those of them that have called KeepOwn
 	urgent   *Share    // see Share.SetUrgent
 	slots    int       // its reservations, which is the number of connections that it always keeps
 	kept     int       // its connections, idle or in use, but not parked
@@ -34,14 +33,6 @@ type lane struct {
 
 // maxSlots leaves a connection for the links and the jobs while a locked table blocks all electors.
 func (l *lane) maxSlots() int { return min(l.shares, max(2, l.shares-1), maxKept) }
-
-// canProbe reports whether the lane has a connection besides those that Shares keep to themselves.
-func (l *lane) canProbe() bool {
-	if l.slots < 2 { // No Share may keep one; see Share.retain.
-		return l.kept > 0
-	}
-	return l.kept > l.keepers
-}
 
 // offer makes c idle, or returns it to the pool if the lane does not need it.
 func (c *Conn) offer() {

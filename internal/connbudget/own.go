@@ -14,13 +14,10 @@ var crowded = cpulag.Crowded
 //
 // It is for a part whose statements go on while the commits of all others wait, as for a missing
 // standby. Those would otherwise take the whole lane and the rest of the pool.
-//
-// Call it at most once, and before Close.
 func (s *Share) KeepOwn() {
 	mu.Lock()
 	defer mu.Unlock()
 	s.wantsOwn = true
-	s.budget.keepers++
 }
 
 // SetUrgent sets whether Do keeps a connection for s through a CPU peak, in which each statement of

@@ -133,20 +133,6 @@ func TestLinksKeepUsingTheirReplacementWhileOthersAreParked(t *testing.T) {
 	})
 }
 
-// No probe can run on the connection of the links, so only closing a parked one makes room.
-func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, others, s := silenceAllButTheLinks(t)
-		time.Sleep(4 * time.Second)
-		s.with(func() { require.Zero(t, s.closes, "a short stall costs no connection") })
-
-		time.Sleep(5 * time.Second)
-		for _, share := range others {
-			require.NoError(t, write(t, share, 100*time.Millisecond))
-		}
-	})
-}
-
 func TestLockCostsTheLinksOneReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, s := newServer(t, 8)

@@ -239,7 +239,7 @@ func (b *budget) expire() {
 	spared := map[string]bool{"": true}
 	for _, p := range slices.Backward(slices.Clone(b.parked)) {
 		limit := shortPark
-		laneCanProbe := p.conn.inLane && b.canProbe()
+		laneCanProbe := p.conn.inLane && b.kept > 0
 		if p.running || !spared[p.reservation] || laneCanProbe {
 			limit = longPark
 			spared[p.reservation] = true

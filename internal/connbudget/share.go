@@ -75,9 +75,6 @@ func (s *Share) Close() {
 
 	b := s.budget
 	b.shares--
-	if s.wantsOwn {
-		b.keepers--
-	}
 	if b.slots > b.maxSlots() {
 		b.slots--
 		b.reserved--

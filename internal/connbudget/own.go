@@ -20,6 +20,13 @@ func (s *Share) KeepOwn() {
 	s.wantsOwn = true
 }
 
+// hasOwnLocked reports whether t belongs to a Share that keeps a connection after KeepOwn. The last
+// statement on that connection has succeeded.
+func (t task) hasOwnLocked() bool {
+	s, ok := t.part.(*Share)
+	return ok && s.wantsOwn && s.own != nil
+}
+
 // SetUrgent sets whether Do keeps a connection for s through a CPU peak, in which each statement of
 // another part would occupy it for seconds. Outside a peak, the others take it when they need it.
 func (s *Share) SetUrgent(urgent bool) {

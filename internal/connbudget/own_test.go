@@ -133,6 +133,19 @@ func TestLinksKeepUsingTheirReplacementWhileOthersAreParked(t *testing.T) {
 	})
 }
 
+func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, others, s := silenceAllButTheLinks(t)
+		time.Sleep(4 * time.Second)
+		s.with(func() { require.Zero(t, s.closes, "a short stall costs no connection") })
+
+		time.Sleep(5 * time.Second)
+		for _, share := range others {
+			require.NoError(t, write(t, share, 100*time.Millisecond))
+		}
+	})
+}
+
 func TestLockCostsTheLinksOneReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, s := newServer(t, 8)
@@ -158,5 +171,28 @@ func TestLockCostsTheLinksOneReplacement(t *testing.T) {
 			require.LessOrEqual(t, len(s.waiting), 5)
 			require.Zero(t, s.closes)
 		})
+	})
+}
+
+// No probe gets a connection, so none sees that the statements are running.
+func TestLockThatFillsThePoolBesideTheLinksCostsNoConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := newServer(t, 8)
+		links := join(t, db)
+		links.KeepOwn()
+		var held []*connbudget.Conn
+		for range 7 {
+			held = append(held, take(t, join(t, db)))
+		}
+		require.NoError(t, write(t, links, time.Second))
+
+		s.set(&s.locked, true)
+		for _, c := range held {
+			_, err := c.ExecContext(within(t, 10*time.Millisecond), update)
+			require.Error(t, err)
+			c.Release()
+		}
+		time.Sleep(time.Minute)
+		s.with(func() { require.Zero(t, s.closes) })
 	})
 }

@@ -142,16 +142,15 @@ func (b *budget) removeLocked(p *parked) bool {
 
 // awaitRoom waits until the task of ctx may take a connection. A task with a parked one may try one
 // replacement. If that is late too, the server is blocked, and more sessions cannot help.
-// maxParked does not hold back a Share that already has its replacement; see KeepOwn.
+// maxParked does not hold back a Share that already has its replacement; see Share.KeepOwn.
 func (p Pool) awaitRoom(ctx context.Context) error {
 	b := p.ref()
 	t := p.task(ctx)
-	share, _ := p.Part.(*Share)
 	defer b.unref()
 
 	for {
 		mu.Lock()
-		replaced := share != nil && share.wantsOwn && share.own != nil
+		replaced := t.hasOwnLocked()
 		own := 0
 		all := len(b.parked)
 		left := b.left

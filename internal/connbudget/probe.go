@@ -232,6 +232,9 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 // expire closes connections about which the server has long said nothing. It spares for longer the
 // newest one of each reservation, those whose sessions were seen waiting, and those of a lane on
 // which the next probe can run.
+//
+// No probe can run on a connection that a Share keeps to itself. The one that it has replaced is
+// therefore not spared, so that the rest of the lane gets a place in a full pool.
 func (b *budget) expire() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -240,7 +243,8 @@ func (b *budget) expire() {
 	for _, p := range slices.Backward(slices.Clone(b.parked)) {
 		limit := shortPark
 		laneCanProbe := p.conn.inLane && b.kept > 0
-		if p.running || !spared[p.reservation] || laneCanProbe {
+		costly := !spared[p.reservation] || laneCanProbe
+		if p.running || costly && !p.task.hasOwnLocked() {
 			limit = longPark
 			spared[p.reservation] = true
 		}

@@ -170,7 +170,7 @@ func TestLateRowsAreNotScanned(t *testing.T) {
 		s.with(func() { s.stalled, s.waiting = true, []string{"a row"} })
 		ctx, text := connbudget.Housekeeping(within(t, time.Second)), ""
 		pool := connbudget.Pool{DB: db, Dialect: dialect.MySQL}
-		require.Error(t, connbudget.QueryRow(ctx, pool, "SELECT").Scan(&text, new(bool), new(bool)))
+		require.Error(t, connbudget.QueryRow(ctx, pool, "SELECT").Scan(&text, new(bool), new(bool), new(bool)))
 		s.set(&s.stalled, false)
 		time.Sleep(time.Second)
 		require.Empty(t, text)

@@ -28,13 +28,14 @@ const (
 	matchLength = 150
 )
 
-// activitySQL lists the statements that have run for a second or wait for a lock, and says whether
-// they do the latter and whether the server is MariaDB. A user needs no privilege to see its own.
+// activitySQL lists the statements that have run for a second or wait for a lock, and on PostgreSQL
+// the younger ones too. It says whether they wait for a lock, whether the server is MariaDB, and
+// whether they are young. A user needs no privilege to see its own.
 var activitySQL = map[dialect.Dialect]string{
-	dialect.Postgres: `SELECT query, COALESCE(wait_event_type='Lock',false), false FROM pg_stat_activity
-		WHERE datname=current_database() AND (state='disabled' AND pid=pg_backend_pid() OR state='active'
-		AND (wait_event_type='Lock' OR query_start<now()-interval '1s'))`,
-	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0), VERSION() LIKE '%MariaDB%'
+	dialect.Postgres: `SELECT query, COALESCE(wait_event_type='Lock',false), false,
+		state='active' AND COALESCE(query_start>=now()-interval '1s',true) FROM pg_stat_activity
+		WHERE datname=current_database() AND (state='disabled' AND pid=pg_backend_pid() OR state='active')`,
+	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0), VERSION() LIKE '%MariaDB%', 0
 		FROM information_schema.processlist
 		WHERE db=DATABASE() AND info IS NOT NULL AND (time>0 OR state LIKE 'Waiting for%lock')`,
 }
@@ -44,6 +45,10 @@ type activity struct {
 	queries []string // in lower case
 	locked  bool     // a statement on one of the library's tables waits for a lock
 	hidden  bool     // the server does not show its statements
+
+	// young are the statements that have only just begun. One of them may be a late call that has
+	// left the queue of a pooler, or the same statement of another node.
+	young []string
 
 	// closable are the queries that wait for a table on MariaDB. It ignores LimitLockWait, and ends
 	// such a wait when the client has gone.
@@ -61,10 +66,15 @@ func listed(list []string, query string) bool {
 func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 	scan := func(rows *sql.Rows) error {
 		var query string
-		var locked, mariaDB bool
-		err := rows.Scan(&query, &locked, &mariaDB)
+		var locked, mariaDB, young bool
+		err := rows.Scan(&query, &locked, &mariaDB, &young)
 
 		query = strings.ToLower(query)
+		if young && !locked {
+			a.young = append(a.young, query)
+			return err
+		}
+
 		a.queries = append(a.queries, query)
 		a.hidden = a.hidden || query == "" // as without track_activities
 		if locked && mariaDB {
@@ -204,7 +214,9 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 	}
 
 	for _, p := range suspects {
-		p.running = listed(seen.queries, p.call.query)
+		// Other nodes run the same statements, so a young one must not keep a connection parked.
+		mayHaveBegun := p.cancelable() && listed(seen.young, p.call.query)
+		p.running = mayHaveBegun || listed(seen.queries, p.call.query)
 		p.since = time.Now()
 
 		endsWithClient := p.reservation == "" && listed(seen.closable, p.call.query)

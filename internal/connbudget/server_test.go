@@ -140,13 +140,13 @@ func (c *session) QueryContext(ctx context.Context, query string, _ []driver.Nam
 
 type waitingRows []string
 
-func (*waitingRows) Columns() []string { return []string{"query", "locked", "mariadb"} }
+func (*waitingRows) Columns() []string { return []string{"query", "locked", "mariadb", "young"} }
 func (*waitingRows) Close() error      { return nil }
 
 func (r *waitingRows) Next(dest []driver.Value) error {
 	if len(*r) == 0 {
 		return io.EOF
 	}
-	dest[0], dest[1], dest[2], *r = (*r)[0], true, false, (*r)[1:]
+	dest[0], dest[1], dest[2], dest[3], *r = (*r)[0], true, false, false, (*r)[1:]
 	return nil
 }

@@ -137,6 +137,30 @@ func TestAgeOfAStatementCountsFromTheEndOfItsWaitInARouter(t *testing.T) {
 	}
 }
 
+func TestSameStatementOfOtherNodesHidesNoSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := newServer(t, 16)
+		defer connbudget.Attend(db, dialect.Postgres)()
+		pool := connbudget.Pool{DB: db, Dialect: dialect.Postgres}
+		patient, err := pool.Try(t.Context(), func(*connbudget.Conn) error { return nil })
+		require.NoError(t, err)
+		defer patient.Release()
+
+		late := connbudget.Housekeeping(within(t, 2*time.Second))
+		go func() {
+			_ = pool.Do(late, func(c *connbudget.Conn) error {
+				s.with(func() { s.era, s.young = 1, []string{update} })
+				_, err := c.ExecContext(late, update)
+				return err
+			})
+		}()
+		synctest.Wait()
+
+		_, err = patient.ExecContext(within(t, 10*time.Second), "DELETE")
+		require.ErrorContains(t, err, "gone silent")
+	})
+}
+
 func TestLateTransactionIsRolledBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, s := newServer(t, 16)

@@ -21,10 +21,10 @@ func (s *Share) KeepOwn() {
 }
 
 // hasOwnLocked reports whether t belongs to a Share that keeps a connection after KeepOwn. The last
-// statement on that connection has succeeded.
+// statement that has ended on that connection has succeeded.
 func (t task) hasOwnLocked() bool {
 	s, ok := t.part.(*Share)
-	return ok && s.wantsOwn && s.own != nil
+	return ok && s.wantsOwn && s.retained
 }
 
 // SetUrgent sets whether Do keeps a connection for s through a CPU peak, in which each statement of

@@ -146,6 +146,19 @@ func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
 	})
 }
 
+func TestSilentLaneRecoversWhileTheLinksAreBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		links, others, _ := silenceAllButTheLinks(t)
+		for range 500 {
+			require.NoError(t, links.Do(t.Context(), func(*connbudget.Conn) error {
+				time.Sleep(20137 * time.Microsecond) // No probe coincides with the gap between two.
+				return nil
+			}))
+		}
+		require.NoError(t, write(t, others[0], 100*time.Millisecond))
+	})
+}
+
 func TestLockCostsTheLinksOneReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, s := newServer(t, 8)

@@ -53,6 +53,8 @@ type parked struct {
 
 	running bool      // the server was running the statement when it last responded to a probe
 	since   time.Time // the time of that response, or else when the statement became late
+
+	postponed bool // a probe has left the decision to the next one
 }
 
 // cancelable reports whether closing p costs nothing while the server responds.

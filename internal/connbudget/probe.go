@@ -17,7 +17,7 @@ const (
 	probeInterval = 500 * time.Millisecond
 	// probeTimeout bounds a statement that waits for no lock, and flushTimeout a new connection.
 	probeTimeout, flushTimeout = time.Second, 3 * time.Second
-	// listedAfter is the age from which activitySQL lists a statement, plus a margin.
+	// listedAfter is the age from which a statement is no longer young, plus a margin.
 	listedAfter = 1500 * time.Millisecond
 
 	// While no probe gets a response, a connection stays parked for shortPark. The probe may need its
@@ -214,9 +214,12 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 	}
 
 	for _, p := range suspects {
-		// Other nodes run the same statements, so a young one must not keep a connection parked.
-		mayHaveBegun := p.cancelable() && listed(seen.young, p.call.query)
-		p.running = mayHaveBegun || listed(seen.queries, p.call.query)
+		p.running = listed(seen.queries, p.call.query)
+		mayHaveBegun := p.cancelable() && !p.running && listed(seen.young, p.call.query)
+		if mayHaveBegun && !p.postponed {
+			p.postponed = true // If that statement is this one, it is no longer young at the next probe.
+			continue
+		}
 		p.since = time.Now()
 
 		endsWithClient := p.reservation == "" && listed(seen.closable, p.call.query)

@@ -27,6 +27,7 @@ type server struct {
 
 	connects, closes int
 	waiting          []string // the statements that have waited for the lock
+	young            []string // those that PostgreSQL would list as having just begun
 	log              []string // the statements that have run
 }
 
@@ -130,23 +131,29 @@ func (c *session) ExecContext(ctx context.Context, query string, _ []driver.Name
 	return driver.RowsAffected(1), c.run(ctx, query)
 }
 
-// QueryContext responds to every query with the statements that wait.
+// QueryContext responds to every query with the statements that wait, and the young ones.
 func (c *session) QueryContext(ctx context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
 	err := c.run(ctx, query)
-	var rows waitingRows
-	c.s.with(func() { rows = c.s.waiting })
+	var rows activityRows
+	c.s.with(func() { rows = activityRows{c.s.waiting, c.s.young} })
 	return &rows, err
 }
 
-type waitingRows []string
+type activityRows struct{ waiting, young []string }
 
-func (*waitingRows) Columns() []string { return []string{"query", "locked", "mariadb", "young"} }
-func (*waitingRows) Close() error      { return nil }
+func (*activityRows) Columns() []string { return []string{"query", "locked", "mariadb", "young"} }
+func (*activityRows) Close() error      { return nil }
 
-func (r *waitingRows) Next(dest []driver.Value) error {
-	if len(*r) == 0 {
+func (r *activityRows) Next(dest []driver.Value) error {
+	switch {
+	case len(r.waiting) > 0:
+		copy(dest, []driver.Value{r.waiting[0], true, false, false})
+		r.waiting = r.waiting[1:]
+	case len(r.young) > 0:
+		copy(dest, []driver.Value{r.young[0], false, false, true})
+		r.young = r.young[1:]
+	default:
 		return io.EOF
 	}
-	dest[0], dest[1], dest[2], dest[3], *r = (*r)[0], true, false, false, (*r)[1:]
 	return nil
 }

@@ -34,6 +34,7 @@ type Share struct {
 	// mu guards the remaining fields.
 	wantsOwn  bool  // see KeepOwn
 	own       *Conn // the connection that the Share keeps between two calls of Do, if any
+	retained  bool  // the last call of Do has kept its connection, which may be in use again
 	shortage  error
 	nextProbe time.Time
 	opened    chan error // receives the result of the request to the pool that is in flight, if any
@@ -175,12 +176,12 @@ func hasTwo(ctx context.Context, db DB) (bool, error) {
 // lane, Do calls it again; see Pool.RetryRefused.
 func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
 	c, err := s.pool.try(ctx, s.Take, fn)
-	if c == nil {
+	retained := err == nil && s.retain(c)
+	mu.Lock()
+	s.retained = retained
+	mu.Unlock()
+	if c == nil || retained {
 		return err
-	}
-
-	if err == nil && s.retain(c) {
-		return nil
 	}
 
 	refused := c.inLane && RefusesUser(err)

@@ -24,7 +24,7 @@ func (s *Share) KeepOwn() {
 // statement that has ended on that connection has succeeded.
 func (t task) hasOwnLocked() bool {
 	s, ok := t.part.(*Share)
-	return ok && s.wantsOwn && s.retained
+	return ok && s.wantsOwn && (s.own != nil || s.retained)
 }
 
 // SetUrgent sets whether Do keeps a connection for s through a CPU peak, in which each statement of

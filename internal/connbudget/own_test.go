@@ -91,17 +91,31 @@ func TestBackgroundPoolKeepsAConnectionForTheElectorInAPeak(t *testing.T) {
 	}
 }
 
+// onEachDialect runs test in simulated time.
+func onEachDialect(t *testing.T, test func(*testing.T, dialect.Dialect)) {
+	for name, d := range map[string]dialect.Dialect{"postgres": dialect.Postgres, "mysql": dialect.MySQL} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, d) })
+		})
+	}
+}
+
 // silenceAllButTheLinks returns the Shares of a full pool whose other connections are silent. The
 // links have parked one, and have a replacement that works. Three more are parked for the others.
-func silenceAllButTheLinks(t *testing.T) (links *connbudget.Share, others []*connbudget.Share, s *server) {
+func silenceAllButTheLinks(t *testing.T, d dialect.Dialect) (links *connbudget.Share, others []*connbudget.Share, s *server) {
 	db, s := newServer(t, 8)
-	links = join(t, db)
+	newShare := func() *connbudget.Share {
+		share := connbudget.Join(db, d, 0)
+		t.Cleanup(share.Close)
+		return share
+	}
+	links = newShare()
 	links.KeepOwn()
 	require.NoError(t, write(t, links, time.Second))
 
 	var held []*connbudget.Conn
 	for range 3 {
-		others = append(others, join(t, db))
+		others = append(others, newShare())
 		held = append(held, take(t, others[len(held)]))
 	}
 	require.NoError(t, write(t, links, time.Second))
@@ -124,8 +138,8 @@ func silenceAllButTheLinks(t *testing.T) (links *connbudget.Share, others []*con
 }
 
 func TestLinksKeepUsingTheirReplacementWhileOthersAreParked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		links, _, _ := silenceAllButTheLinks(t)
+	onEachDialect(t, func(t *testing.T, d dialect.Dialect) {
+		links, _, _ := silenceAllButTheLinks(t, d)
 		for range 100 {
 			require.NoError(t, write(t, links, 100*time.Millisecond))
 			time.Sleep(100 * time.Millisecond)
@@ -134,8 +148,8 @@ func TestLinksKeepUsingTheirReplacementWhileOthersAreParked(t *testing.T) {
 }
 
 func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, others, s := silenceAllButTheLinks(t)
+	onEachDialect(t, func(t *testing.T, d dialect.Dialect) {
+		_, others, s := silenceAllButTheLinks(t, d)
 		time.Sleep(4 * time.Second)
 		s.with(func() { require.Zero(t, s.closes, "a short stall costs no connection") })
 
@@ -146,9 +160,19 @@ func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
 	})
 }
 
+func TestLinksKeepTheirReplacementAfterACallWithoutAConnection(t *testing.T) {
+	onEachDialect(t, func(t *testing.T, d dialect.Dialect) {
+		links, _, _ := silenceAllButTheLinks(t, d)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		require.Error(t, links.Do(ctx, func(*connbudget.Conn) error { return nil }))
+		require.NoError(t, write(t, links, 100*time.Millisecond))
+	})
+}
+
 func TestSilentLaneRecoversWhileTheLinksAreBusy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		links, others, _ := silenceAllButTheLinks(t)
+	onEachDialect(t, func(t *testing.T, d dialect.Dialect) {
+		links, others, _ := silenceAllButTheLinks(t, d)
 		for range 500 {
 			require.NoError(t, links.Do(t.Context(), func(*connbudget.Conn) error {
 				time.Sleep(20137 * time.Microsecond) // No probe coincides with the gap between two.
@@ -205,6 +229,26 @@ func TestLockThatFillsThePoolBesideTheLinksCostsNoConnection(t *testing.T) {
 			require.Error(t, err)
 			c.Release()
 		}
+		time.Sleep(time.Minute)
+		s.with(func() { require.Zero(t, s.closes) })
+	})
+}
+
+func TestLinksWithoutAReplacementKeepTheirParkedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := newServer(t, 8)
+		links := join(t, db)
+		links.KeepOwn()
+		defer take(t, join(t, db)).Release()
+		require.NoError(t, write(t, links, time.Second))
+		for db.Stats().InUse < 8 {
+			conn, err := db.Conn(t.Context())
+			require.NoError(t, err)
+			defer conn.Close()
+		}
+
+		s.set(&s.locked, true)
+		require.Error(t, write(t, links, time.Second))
 		time.Sleep(time.Minute)
 		s.with(func() { require.Zero(t, s.closes) })
 	})

@@ -23,6 +23,7 @@ func TestQueueOfAPoolerEndsNoCallOfTheProgram(t *testing.T) {
 	defer other.Close()
 	defer connbudget.Attend(db, dialect.Postgres)()
 	pool := connbudget.Pool{DB: db, Dialect: dialect.Postgres}
+	other.MustExec(`CREATE TABLE nines_test AS SELECT 0 AS n`)
 
 	patient := make(chan error, 1)
 	go func() {
@@ -42,7 +43,7 @@ func TestQueueOfAPoolerEndsNoCallOfTheProgram(t *testing.T) {
 	time.AfterFunc(1800*time.Millisecond, func() { _ = first.Rollback() })
 	ctx, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), 2*time.Second)
 	defer cancel()
-	_, err := pool.ExecContext(ctx, `SELECT pg_sleep(5)`)
+	_, err := pool.ExecContext(ctx, `SELECT pg_sleep(5) FROM nines_test`)
 	require.Error(t, err)
 	require.NoError(t, second.Rollback())
 

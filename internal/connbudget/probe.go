@@ -29,14 +29,16 @@ const (
 )
 
 // activitySQL lists the statements that have run for a second or wait for a lock. On PostgreSQL it
-// adds the younger ones on the library's tables, since those of a peak would be too many for a slow
-// link. It says whether they wait for a lock, whether the server is MariaDB, and whether they are
-// young. A user needs no privilege to see its own.
+// adds the younger ones that may be the library's, because they name its tables or are as short as
+// COMMIT. All those of a peak would be too much for a slow link. It says whether they wait for a
+// lock, whether the server is MariaDB, and whether they are young. A user needs no privilege to see
+// its own.
 var activitySQL = map[dialect.Dialect]string{
 	dialect.Postgres: `SELECT DISTINCT query, COALESCE(wait_event_type='Lock',false), false,
 		state='active' AND COALESCE(query_start>=now()-interval '1s',true) FROM pg_stat_activity
 		WHERE datname=current_database() AND (state='disabled' AND pid=pg_backend_pid() OR state='active'
-		AND (wait_event_type='Lock' OR query_start<now()-interval '1s' OR query~*'nines_|clusterdiscovery'))`,
+		AND (wait_event_type='Lock' OR query_start<now()-interval '1s'
+		OR query~*'nines_|clusterdiscovery' OR length(query)<=100))`,
 	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0), VERSION() LIKE '%MariaDB%', 0
 		FROM information_schema.processlist
 		WHERE db=DATABASE() AND info IS NOT NULL AND (time>0 OR state LIKE 'Waiting for%lock')`,

@@ -2,6 +2,7 @@ package servers
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,7 +44,7 @@ func TestQueueOfAPoolerEndsNoCallOfTheProgram(t *testing.T) {
 	time.AfterFunc(1800*time.Millisecond, func() { _ = first.Rollback() })
 	ctx, cancel := context.WithTimeout(connbudget.Housekeeping(t.Context()), 2*time.Second)
 	defer cancel()
-	_, err := pool.ExecContext(ctx, `SELECT pg_sleep(5) FROM nines_test`)
+	_, err := pool.ExecContext(ctx, `SELECT pg_sleep(5), '`+strings.Repeat("x", 200)+`' FROM nines_test`)
 	require.Error(t, err)
 	require.NoError(t, second.Rollback())
 

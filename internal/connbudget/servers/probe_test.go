@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/connbudget"
@@ -34,7 +35,7 @@ func (c countedConn) Read(p []byte) (int, error) {
 }
 
 // On a slow link, a probe that received every statement of a peak would time out.
-func TestProbeReceivesNoBriefStatementsOfTheProgram(t *testing.T) {
+func TestProbeReceivesNoLongTextsOfYoungStatements(t *testing.T) {
 	t.Parallel()
 	const sessions, length = 20, 1000
 	driver, dsn := lab.Database(t)
@@ -50,11 +51,12 @@ func TestProbeReceivesNoBriefStatementsOfTheProgram(t *testing.T) {
 	for i := range sessions {
 		query := fmt.Sprintf(`SELECT %d, pg_sleep(0.2), '%s'`, i, strings.Repeat("x", length))
 		running.Go(func() {
-			_, _ = program.Exec(query)
+			_, err := program.Exec(query)
 			connected.Done()
-			for ctx.Err() == nil {
-				_, _ = program.Exec(query)
+			for err == nil && ctx.Err() == nil {
+				_, err = program.Exec(query)
 			}
+			assert.NoError(t, err)
 		})
 	}
 	connected.Wait()
@@ -79,4 +81,45 @@ func TestProbeReceivesNoBriefStatementsOfTheProgram(t *testing.T) {
 		n := received.Load()
 		return n > 0 && n < sessions*length/4 && db.Stats().InUse == 0
 	})
+}
+
+// The commit reaches the server after a stall and is slow there, so the probe finds it young.
+func TestCommitAfterAStallEndsNoCallOfTheProgram(t *testing.T) {
+	t.Parallel()
+	_, dsn := lab.Database(t)
+	r := newRig(t, "pgx", dsn)
+	r.admin.MustExec(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+		AS 'BEGIN PERFORM pg_sleep(3); RETURN NULL; END'`)
+	r.admin.MustExec(`CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON nines_test INITIALLY DEFERRED
+		FOR EACH ROW EXECUTE FUNCTION slow()`)
+	defer connbudget.Attend(r.db, r.dialect)()
+	pool := connbudget.Pool{DB: r.db, Dialect: r.dialect}
+
+	patient := make(chan error, 1)
+	go func() {
+		patient <- pool.Do(t.Context(), func(c *connbudget.Conn) error {
+			_, err := c.ExecContext(t.Context(), `SELECT 'program', pg_sleep(7)`)
+			return err
+		})
+	}()
+	timing.Eventually(t, func() bool {
+		var running bool
+		const query = `SELECT count(*)>0 FROM pg_stat_activity
+			WHERE datname=current_database() AND query LIKE 'SELECT ''program%'`
+		return r.admin.Get(&running, query) == nil && running
+	})
+
+	background := connbudget.Housekeeping(t.Context())
+	require.Error(t, pool.Do(background, func(c *connbudget.Conn) error {
+		_, err := c.ExecContext(background, `BEGIN; INSERT INTO nines_test VALUES (1)`)
+		require.NoError(t, err)
+
+		r.front.Cut()
+		time.AfterFunc(2*time.Second, r.front.Heal)
+		ctx, cancel := context.WithTimeout(background, 1200*time.Millisecond)
+		defer cancel()
+		_, err = c.ExecContext(ctx, `COMMIT`)
+		return err
+	}))
+	require.NoError(t, <-patient)
 }

@@ -29,10 +29,10 @@ const (
 )
 
 // activitySQL lists the statements that have run for a second or wait for a lock. On PostgreSQL it
-// adds the younger ones that may be the library's, because they name its tables or are as short as
-// COMMIT. All those of a peak would be too much for a slow link. It says whether they wait for a
-// lock, whether the server is MariaDB, and whether they are young. A user needs no privilege to see
-// its own.
+// adds the younger ones that name the library's tables or have at most 100 characters, as COMMIT
+// does. The library's other statements end at once, and all those of a peak would be too much for a
+// slow link. It says whether they wait for a lock, whether the server is MariaDB, and whether they
+// are young. A user needs no privilege to see its own.
 var activitySQL = map[dialect.Dialect]string{
 	dialect.Postgres: `SELECT DISTINCT query, COALESCE(wait_event_type='Lock',false), false,
 		state='active' AND COALESCE(query_start>=now()-interval '1s',true) FROM pg_stat_activity

@@ -33,12 +33,14 @@ const (
 // does. The library's other statements end at once, and all those of a peak would be too much for a
 // slow link. It says whether they wait for a lock, whether the server is MariaDB, and whether they
 // are young. A user needs no privilege to see its own.
+//
+// CASE keeps PostgreSQL from examining the texts of other databases, whose encoding may differ.
 var activitySQL = map[dialect.Dialect]string{
 	dialect.Postgres: `SELECT DISTINCT query, COALESCE(wait_event_type='Lock',false), false,
 		state='active' AND COALESCE(query_start>=now()-interval '1s',true) FROM pg_stat_activity
 		WHERE datname=current_database() AND (state='disabled' AND pid=pg_backend_pid() OR state='active'
 		AND (wait_event_type='Lock' OR query_start<now()-interval '1s'
-		OR query~*'nines_|clusterdiscovery' OR length(query)<=100))`,
+		OR CASE WHEN datname=current_database() THEN query~*'nines_|clusterdiscovery' OR length(query)<=100 END))`,
 	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0), VERSION() LIKE '%MariaDB%', 0
 		FROM information_schema.processlist
 		WHERE db=DATABASE() AND info IS NOT NULL AND (time>0 OR state LIKE 'Waiting for%lock')`,

@@ -123,3 +123,37 @@ func TestCommitAfterAStallEndsNoCallOfTheProgram(t *testing.T) {
 	}))
 	require.NoError(t, <-patient)
 }
+
+// The server lists the statements of all its databases, and their texts may be invalid in this one.
+func TestDatabaseWithAnotherEncodingHidesNoSilence(t *testing.T) {
+	t.Parallel()
+	dsn := lab.Postgres(t, 0).DSN(0)
+	r := newRig(t, "pgx", dsn)
+	r.admin.MustExec(`CREATE DATABASE template0`) // Only a template of this name allows another encoding.
+	r.admin.MustExec(`CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`)
+	neighbor := sqlx.MustOpen("postgres", dsn+" dbname=latin")
+	defer neighbor.Close()
+	go func() {
+		for t.Context().Err() == nil {
+			_, _ = neighbor.Exec(`SELECT pg_sleep(0.3), 'éÿð' -- ð`)
+		}
+	}()
+
+	defer connbudget.Attend(r.db, r.dialect)()
+	pool := connbudget.Pool{DB: r.db, Dialect: r.dialect}
+	patient, err := pool.Try(t.Context(), func(*connbudget.Conn) error { return nil })
+	require.NoError(t, err)
+	defer patient.Release()
+
+	background := connbudget.Housekeeping(t.Context())
+	require.Error(t, pool.Do(background, func(c *connbudget.Conn) error {
+		r.front.SetTarget(r.server)
+		r.back.Sever()
+		ctx, cancel := context.WithTimeout(background, 2*time.Second)
+		defer cancel()
+		_, err := c.ExecContext(ctx, `UPDATE nines_test SET n=1`)
+		return err
+	}))
+	_, err = patient.ExecContext(timing.Context(t), `SELECT 2`)
+	require.ErrorContains(t, err, "gone silent")
+}

@@ -11,8 +11,8 @@ go 1.26.0
 //	golang.org/x/text v0.39.0               GO-2026-5970: normalizing a key or a name may not end
 //
 // Those three set the versions of Prometheus, testify and the other modules of golang.org/x.
-// Applications choose their own SQL drivers: only jobspgx, outboxpgx, pqlisten, the examples and
-// the tests import one.
+// Applications choose their own SQL drivers: only hapgx, jobspgx, outboxpgx, pqlisten, the examples
+// and the tests import one.
 // GO-2026-5004 in pgx needs a statement with both arguments and a dollar-quoted string, and ours
 // have none. Before v1.40.1, modernc.org/sqlite can keep the database locked after a query is
 // canceled. Before v3.4.14, go-ldap panics on a malformed control in a response.

@@ -27,12 +27,12 @@ import (
 // or Close has been called.
 var ErrStarted = errors.New("the App has started or is closed: make this call before Serve")
 
-// Options are the optional settings of Open.
+// Options are the optional settings of Connect and Open.
 type Options struct {
 	// BackgroundDB is a second pool on the same database, for the library's leases, heartbeats, links,
 	// polls, sweeps and checks. A busy application then cannot stop those, and they cannot take its
 	// connections. What a request or a worker calls stays on the pool that is passed to Open, which by
-	// default serves both.
+	// default serves both. Connect and package hapgx open this pool themselves.
 	//
 	// Give it the same user, a limit of eight connections (six suffice with NoLinks) and no other work,
 	// and close it after Serve or Run. Beside a router, open a second router with the same masters, and
@@ -84,14 +84,17 @@ type Options struct {
 	MigrateTTL time.Duration
 }
 
-// An App holds the parts of one process. Use Open to get one.
+// An App holds the parts of one process. Use Connect or Open to get one.
 type App struct {
 	db     *nines.DB
-	pools  []any // the parts that report the database's health, which the program closes
+	pools  []any // the parts that report the database's health, which Run does not close
 	node   *cluster.Node
 	values *kv.Store
 	broker wsfanout.Broker
 	log    *slog.Logger
+
+	source     *source      // nil unless the App comes from Connect
+	closePools func() error // nil if the program has opened all pools
 
 	migrateTTL time.Duration
 	listens    bool // the links have a listener, which connects outside the pools
@@ -102,6 +105,8 @@ type App struct {
 	// take a query, but only before Run.
 	mu        sync.Mutex
 	started   bool
+	inUse     bool             // Run or Close has yet to finish with the parts
+	closed    bool             // Close has been called
 	parts     []any            // all but the database
 	created   map[string]any   // the parts that the App has created, by name
 	borrowed  *filestore.Store // the part that the program closes, if any
@@ -116,12 +121,29 @@ type App struct {
 
 // Open prepares this process to join the cluster called name, which has at most 64 bytes. Give each
 // environment its own name. The database must be reachable, unless opts.WaitForDatabase is set. opts
-// may be nil, and ctx bounds only the call. The node joins when Serve or Run is called.
+// may be nil, and ctx bounds only the call. The node joins when Serve or Run is called. A program that
+// has a data source rather than a pool calls [Connect].
 //
 // Clusters on one database share the tables of their parts, so give each its own database or
 // schema. A SQLite database needs a file, and a busy timeout unless one connection is its only user.
 func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string, opts *Options) (*App, error) {
+	if db == nil {
+		return nil, errors.New("ha: open: db is nil: pass an open database")
+	}
+
 	o := *cmp.Or(opts, new(Options))
+	a, err := newApp(name, o)
+	if err == nil {
+		err = a.open(ctx, db, name, o)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("ha: open: %w", withRemedy(err))
+	}
+	return a, nil
+}
+
+// newApp checks the name and the options, and returns an App that has no database yet.
+func newApp(name string, o Options) (*App, error) {
 	a := &App{
 		broker:     o.Broker,
 		log:        cmp.Or(o.Logger, slog.Default()),
@@ -129,23 +151,15 @@ func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string
 		migrateTTL: cmp.Or(o.MigrateTTL, defaultMigrateTTL),
 	}
 
-	var err error
 	switch {
-	case db == nil:
-		err = errors.New("db is nil: pass an open database")
 	case name == "":
-		err = errors.New("the name is empty: pass the name of the application, the same on all nodes")
+		return nil, errors.New("the name is empty: pass the name of the application, the same on all nodes")
 	case o.NoLinks && o.ClusterAddr != "":
-		err = errors.New("Options.NoLinks and ClusterAddr are both set: clear one of them")
+		return nil, errors.New("Options.NoLinks and ClusterAddr are both set: clear one of them")
 	case o.WaitForDatabase < 0:
-		err = fmt.Errorf("Options.WaitForDatabase is %v: use a positive duration, or 0", o.WaitForDatabase)
+		return nil, fmt.Errorf("Options.WaitForDatabase is %v: use a positive duration, or 0", o.WaitForDatabase)
 	case a.migrateTTL < time.Second || a.migrateTTL > 5*time.Minute:
-		err = fmt.Errorf("Options.MigrateTTL is %v: use 1s to 5m, or 0 for %v", o.MigrateTTL, defaultMigrateTTL)
-	default:
-		err = a.open(ctx, db, name, o)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("ha: open: %w", withRemedy(err))
+		return nil, fmt.Errorf("Options.MigrateTTL is %v: use 1s to 5m, or 0 for %v", o.MigrateTTL, defaultMigrateTTL)
 	}
 	return a, nil
 }
@@ -157,7 +171,7 @@ func (a *App) open(ctx context.Context, db any, name string, o Options) error {
 	}
 	if o.BackgroundDB != nil {
 		if err := a.connectBackground(ctx, o); err != nil {
-			return fmt.Errorf("Options.BackgroundDB: %w", err)
+			return fmt.Errorf("%s: %w", a.backgroundName(), err)
 		}
 	}
 
@@ -176,12 +190,12 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 	}
 
 	if wait > 0 {
-		if err := awaitMaster(ctx, pool, wait, a.log); err != nil {
+		if err := a.awaitMaster(ctx, pool, wait); err != nil {
 			return err
 		}
 	}
 	if a.db, err = nines.WrapDB(ctx, pool); err != nil {
-		return err
+		return a.source.explain(err)
 	}
 
 	if routed {

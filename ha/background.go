@@ -31,7 +31,7 @@ type mismatch struct{ error }
 func (a *App) connectBackground(ctx context.Context, o Options) error {
 	deadline := time.Now().Add(o.WaitForDatabase)
 	if o.WaitForDatabase > 0 {
-		if err := awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase, a.log); err != nil {
+		if err := a.awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase); err != nil {
 			return err
 		}
 	}
@@ -60,6 +60,14 @@ func (a *App) connectBackground(ctx context.Context, o Options) error {
 	a.pools = append(a.pools, backgroundPool{program: a.db, background: background})
 	connbudget.Pair(a.db, background)
 	return nil
+}
+
+// backgroundName returns what an error calls the background pool.
+func (a *App) backgroundName() string {
+	if a.source != nil {
+		return "the background pool" // The program has not set the option.
+	}
+	return "Options.BackgroundDB"
 }
 
 // requireSameDatabase returns an error unless both pools find the same tables.
@@ -153,7 +161,7 @@ func (p backgroundPool) Stats() sql.DBStats { return p.background.Stats() }
 // Check returns an error if the background pool does not respond, or if only one of the two pools
 // has followed a failover.
 func (p backgroundPool) Check(ctx context.Context) error {
-	const remedy = "check that Options.BackgroundDB can reach the database, and that nothing else uses that pool"
+	const remedy = "check that the background pool can reach the database, and that nothing else uses it"
 	before, err := locate(ctx, p.background)
 	if errors.Is(err, context.DeadlineExceeded) {
 		// While all commits wait, the parts fill this pool on every node, and chance decides whose

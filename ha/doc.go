@@ -1,15 +1,19 @@
 // Package ha takes a server to several nodes with one call and one database:
 //
-//	app, err := ha.Open(ctx, pool, "notify", nil) // a *sql.DB or a *dbrouter.Router
+//	app, err := ha.Connect(ctx, "pgx", dataSource, "notify", nil) // queries use app.DB()
 //	if err != nil {
 //		return err
 //	}
+//	defer app.Close()
 //	app.Every("report", time.Minute, report) // once a minute in the whole cluster
 //	return app.Serve(ctx, &http.Server{Addr: ":8080", Handler: mux})
 //
 // Processes with the same database and name form a cluster. They need no other setting and no
 // port: the key comes from the database, and the nodes talk through it. One process on SQLite runs
 // the same code. The [guide] covers each part, and package hatest runs your server in tests.
+//
+// [Connect] opens the connection pools. A program that has its own passes a *sql.DB or a
+// *dbrouter.Router to [Open], or a *pgxpool.Pool to package hapgx.
 //
 // # Parts
 //
@@ -36,9 +40,10 @@
 //
 // # Lifecycle and concurrency
 //
-// Call [Open], ask for the parts, and then call [App.Serve] or [App.Run] once. From then on, a call
-// that would create a part returns [ErrStarted]. An App is safe for concurrent use. It closes what
-// it has opened, and leaves the database and any file store that it was given open.
+// Call [Connect] or [Open], ask for the parts, and then call [App.Serve] or [App.Run] once. From then
+// on, a call that would create a part returns [ErrStarted]. An App is safe for concurrent use. It stops
+// its parts before Serve returns, and closes the pools that it has opened in [App.Close]. It leaves a
+// database or a file store that it was given open.
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/ha.md
 package ha

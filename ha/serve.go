@@ -54,6 +54,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	var probes bool
 	err := a.setUp("Run", func() error {
 		a.started = true
+		a.inUse = true
 		a.parts = append(a.parts, cfg.Parts...)
 		probes = !a.ownHealth
 		return nil
@@ -61,6 +62,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	if err != nil {
 		return err
 	}
+	defer a.endUse() // It can fail only to close a connection, which is no failure of the run.
 
 	// From here on, the App's parts and settings do not change.
 	if err := a.prepare(ctx); err != nil {
@@ -137,22 +139,57 @@ func (a *App) prepare(ctx context.Context) error {
 	return nil
 }
 
-// Close releases an App that will not be served, as in a command that only migrates or enqueues.
-// It does nothing once Serve, Run or Close has been called, so it may be deferred. After a
-// successful [App.Migrate], it first creates the tables of the parts that were asked for since.
+// Close closes the pools that [Connect] or package hapgx has opened, so defer it. While Serve or Run is
+// in progress, Close returns at once, and the pools are closed when that call ends. A pool that was
+// passed to Open stays open. Close may be called more than once.
 //
+// Close also releases an App that will not be served, as in a command that only migrates or enqueues.
+// After a successful [App.Migrate], it first creates the tables of the parts that were asked for since.
 // Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
 func (a *App) Close() error {
-	var migrated bool
-	err := a.setUp("Close", func() error {
+	a.mu.Lock()
+	a.closed = true
+	migrated := a.migrated
+	neverRan := !a.started
+	if neverRan {
 		a.started = true
-		migrated = a.migrated
+		a.inUse = true
+	}
+	a.mu.Unlock()
+
+	if !neverRan {
+		return a.closePoolsIfDue()
+	}
+	err := a.closeParts(migrated)
+	return errors.Join(err, a.endUse())
+}
+
+// endUse records that the parts no longer need the pools.
+func (a *App) endUse() error {
+	a.mu.Lock()
+	a.inUse = false
+	a.mu.Unlock()
+	return a.closePoolsIfDue()
+}
+
+// closePoolsIfDue closes the App's own pools if Close has been called and no part needs them. A
+// shutdown uses the database, for example to record the results of jobs.
+func (a *App) closePoolsIfDue() error {
+	a.mu.Lock()
+	due := a.closed && !a.inUse
+	a.mu.Unlock()
+	if !due || a.closePools == nil {
 		return nil
-	})
-	if err != nil {
-		return nil // The App has run, or is closed already.
 	}
 
+	if err := a.closePools(); err != nil {
+		return fmt.Errorf("ha: Close: %w", err)
+	}
+	return nil
+}
+
+// closeParts ends the parts of an App that has never run.
+func (a *App) closeParts(migrated bool) error {
 	var errs []error
 	if migrated {
 		if err := a.createTables(context.Background()); err != nil {

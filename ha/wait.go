@@ -7,7 +7,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/nines-go/nines"
@@ -22,7 +21,7 @@ import (
 const attemptTimeout = 10 * time.Second
 
 // awaitMaster waits until pool reaches a server that takes writes.
-func awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration, log *slog.Logger) error {
+func (a *App) awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
@@ -32,14 +31,14 @@ func awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Duration, log *
 		err := checkMaster(ctx, pool)
 		// The dialect is unknown until the server has responded.
 		if err == nil || dialect.Postgres.Permanent(err) || dialect.MySQL.Permanent(err) || dialect.SQLite.Permanent(err) {
-			return err
+			return a.source.explain(err)
 		}
 
 		if last == nil || ctx.Err() == nil {
-			last = err
+			last = a.source.explain(err)
 		}
 		if time.Since(logged) >= attemptTimeout {
-			log.Warn("ha: waiting for the database", "error", last)
+			a.log.Warn("ha: waiting for the database", "error", last)
 			logged = time.Now()
 		}
 

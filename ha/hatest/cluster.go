@@ -13,20 +13,22 @@ import (
 
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // Options are the optional settings of Start.
 type Options struct {
-	// DriverName and DataSource are as for sql.Open. The database must be the test's own, and keeps
-	// its tables afterwards. The default is a temporary file of the driver "sqlite" or "sqlite3".
+	// DriverName and DataSource are as for sql.Open or ha.Connect. The database must be the test's own,
+	// and keeps its tables afterwards. The default is a temporary file of the driver "sqlite" or "sqlite3".
 	DriverName, DataSource string
 	// App is passed to ha.Open, except for its addresses and links. By default, warnings and errors
 	// go to the test's log.
 	App *ha.Options
 	// BackgroundPool gives each node a second pool, as ha.Options.BackgroundDB, which fails with the
-	// node in a crash. Such a pool also replaces a BackgroundDB in App.
+	// node in a crash. Such a pool also replaces a BackgroundDB in App. Set it for a program that calls
+	// ha.Connect or hapgx.Open.
 	BackgroundPool bool
 	// Timeout bounds each wait for the nodes. The default is a minute.
 	Timeout time.Duration
@@ -54,8 +56,9 @@ type Cluster struct {
 // may be nil.
 //
 // It calls setUp for one node after another, and again at each restart. That function does what
-// the program does between ha.Open and Serve, and returns the handler, or nil for a worker. Its
-// context ends with the node, and app.DB() is the node's pool. See also Options.StartTogether.
+// the program does between ha.Connect or ha.Open and Serve, and returns the handler, or nil for a
+// worker. Its context ends with the node, and app.DB() is the node's pool. See also
+// Options.StartTogether.
 //
 // When the test ends, each node shuts down. It waits for its running jobs as in a deploy, but cuts
 // its WebSockets after half a second. See also Options.CancelJobs.
@@ -72,6 +75,9 @@ func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (ht
 		t.Fatal("hatest: set both Options.DriverName and DataSource, or neither")
 	case c.opts.DriverName == "":
 		c.opts.DriverName, c.opts.DataSource = temporarySQLite(t)
+	case c.opts.DriverName == "sqlite" && !datasource.HasBusyTimeout(c.opts.DataSource):
+		// ha.Open would refuse a bare file name, which ha.Connect accepts.
+		c.opts.DataSource = datasource.WithSQLiteDefaults(c.opts.DriverName, c.opts.DataSource)
 	}
 	for i := range n {
 		c.Nodes = append(c.Nodes, newNode(c, fmt.Sprint("node", i)))

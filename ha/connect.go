@@ -1,0 +1,115 @@
+package ha
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+const (
+	// appConns is the limit of the application's pool beside a background pool.
+	appConns = 10
+	// sqliteConns is the limit of the pool that the application and the parts share on SQLite.
+	sqliteConns = 16
+	// sqliteWait is how long Connect waits for another process that is creating the same file.
+	sqliteWait = 10 * time.Second
+)
+
+// Connect is [Open] for a data source. It opens the pools that a server needs in production: one of
+// ten connections for the program, which [App.DB] returns, and one of eight for the library's
+// background work. Call [App.Close] to close them, also after Serve or Run.
+//
+//	app, err := ha.Connect(ctx, "pgx", "postgres://app:secret@db.example.com/desk", "desk", nil)
+//	if err != nil {
+//		return err
+//	}
+//	defer app.Close()
+//
+// The program imports its driver. driverName and dataSource are as for [sql.Open]:
+//
+//	"pgx"       github.com/jackc/pgx/v5/stdlib   a URL, key=value pairs, or "" for the PG* variables
+//	"postgres"  github.com/lib/pq                the same
+//	"mysql"     github.com/go-sql-driver/mysql   user:password@tcp(host:3306)/database, also for MariaDB
+//	"sqlite"    modernc.org/sqlite               a file name
+//	"sqlite3"   github.com/mattn/go-sqlite3      the same
+//
+// Connect adds a connect timeout of 5 s, unless the data source or PGCONNECT_TIMEOUT has one, or the
+// settings come from a PostgreSQL service file or pgx's RegisterConnConfig. On SQLite it opens a single
+// pool of 16 connections, with a busy timeout of 10 s, a write-ahead log and immediate transactions,
+// unless the data source says otherwise.
+//
+// To change the program's limit, call both SetMaxOpenConns and SetMaxIdleConns on App.DB.
+// opts.BackgroundDB must be nil. For a router, a wrapped driver or other pools of your own, use Open.
+// For a pgxpool, use package hapgx.
+func Connect(ctx context.Context, driverName, dataSource, name string, opts *Options) (*App, error) {
+	a, err := connect(ctx, driverName, dataSource, name, *cmp.Or(opts, new(Options)))
+	if err != nil {
+		return nil, fmt.Errorf("ha: connect: %w", withRemedy(err))
+	}
+	return a, nil
+}
+
+func connect(ctx context.Context, driverName, dataSource, name string, o Options) (*App, error) {
+	if o.BackgroundDB != nil {
+		return nil, errors.New("Options.BackgroundDB is set, but Connect opens that pool itself: " +
+			"leave the option out, or pass both of your pools to Open")
+	}
+	a, err := newApp(name, o)
+	if err != nil {
+		return nil, err
+	}
+	if a.source, err = newSource(driverName, dataSource); err != nil {
+		return nil, err
+	}
+
+	pool, background, err := a.source.openPools()
+	if err != nil {
+		return nil, err
+	}
+	a.closePools = func() error { return closePools(pool, background) }
+
+	o.BackgroundDB = background
+	if a.source.dialect == dialect.SQLite {
+		// SQLite ignores the busy timeout when two processes switch a new file to a write-ahead log.
+		o.WaitForDatabase = max(o.WaitForDatabase, sqliteWait)
+	}
+	if err := a.open(ctx, pool, name, o); err != nil {
+		_ = a.closePools() // The first error is the cause.
+		return nil, err
+	}
+	return a, nil
+}
+
+// openPools returns the application's pool and the background pool, which is nil on SQLite.
+func (s *source) openPools() (pool, background *sql.DB, err error) {
+	if s.dialect == dialect.SQLite {
+		pool, err = s.openPool(sqliteConns)
+		return pool, nil, err
+	}
+
+	if pool, err = s.openPool(appConns); err != nil {
+		return nil, nil, err
+	}
+	if background, err = s.openPool(serving.BackgroundConns); err != nil {
+		pool.Close()
+		return nil, nil, err
+	}
+	return pool, background, nil
+}
+
+func closePools(pool, background *sql.DB) error {
+	if background == nil {
+		return pool.Close()
+	}
+	return errors.Join(pool.Close(), background.Close())
+}
+
+func init() {
+	serving.OwnPools = func(app any, closePools func() error) { app.(*App).closePools = closePools }
+}

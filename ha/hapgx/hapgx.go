@@ -1,0 +1,98 @@
+// Package hapgx opens an [ha.App] on a program's pgxpool:
+//
+//	app, err := hapgx.Open(ctx, pool, "desk", nil) // a *pgxpool.Pool
+//	if err != nil {
+//		return err
+//	}
+//	defer app.Close()
+//
+// The program keeps using its pool. Packages jobspgx and outboxpgx add a job or a message to a pgx.Tx.
+package hapgx
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+// closeTimeout is how long App.Close waits for the connections of the background pool to end.
+const closeTimeout = time.Second
+
+// Open is [ha.Open] for a pgxpool. It creates a second pool of eight connections for the library's
+// background work. That pool has the configuration of the first, with its TLS settings, credentials,
+// hooks and tracer, but no minimum size. opts.BackgroundDB must be nil.
+//
+// Open does not change pool, so give it a limit and a connect timeout, as with
+// "?pool_max_conns=10&connect_timeout=5". The second pool has a connect timeout of 5 s if the first
+// has none.
+//
+// [ha.App.DB] is a database/sql handle of pool. [ha.App.Close] closes that handle and the second pool,
+// and waits for at most a second. Close pool yourself after that.
+func Open(ctx context.Context, pool *pgxpool.Pool, name string, opts *ha.Options) (*ha.App, error) {
+	o := *cmp.Or(opts, new(ha.Options))
+	if pool == nil {
+		return nil, errors.New("hapgx: open: pool is nil: pass the result of pgxpool.New")
+	}
+	if o.BackgroundDB != nil {
+		return nil, errors.New("hapgx: open: Options.BackgroundDB is set, but hapgx opens that pool itself: " +
+			"leave the option out, or pass both of your pools to ha.Open")
+	}
+
+	background, err := pgxpool.NewWithConfig(ctx, backgroundConfig(pool))
+	if err != nil {
+		return nil, fmt.Errorf("hapgx: open: background pool: %w", err)
+	}
+
+	db := stdlib.OpenDBFromPool(pool)
+	o.BackgroundDB = stdlib.OpenDBFromPool(background)
+	closePools := func() error {
+		defer closeInTime(background)
+		return errors.Join(db.Close(), o.BackgroundDB.Close()) // A handle does not close its pgxpool.
+	}
+
+	app, err := ha.Open(ctx, db, name, &o)
+	if err != nil {
+		_ = closePools() // The first error is the cause.
+		return nil, err
+	}
+	serving.OwnPools(app, closePools)
+	return app, nil
+}
+
+// backgroundConfig returns a copy of the pool's configuration with the background pool's size.
+func backgroundConfig(pool *pgxpool.Pool) *pgxpool.Config {
+	cfg := pool.Config()
+	cfg.MaxConns = serving.BackgroundConns
+	cfg.MinConns = 0
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, serving.ConnectTimeout)
+
+	// The oldest version of pgx that nines supports does not have this field.
+	if minIdle := reflect.ValueOf(cfg).Elem().FieldByName("MinIdleConns"); minIdle.IsValid() {
+		minIdle.SetZero()
+	}
+	return cfg
+}
+
+// closeInTime closes pool. Pool.Close waits for every connection that is in use, and for up to 15 s for
+// one whose server is silent, so it continues in the background after closeTimeout.
+func closeInTime(pool *pgxpool.Pool) {
+	closed := make(chan struct{})
+	go func() { // ends when the last connection has
+		defer close(closed)
+		pool.Close()
+	}()
+
+	select {
+	case <-closed:
+	case <-time.After(closeTimeout):
+	}
+}

@@ -1,0 +1,120 @@
+package ha
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/datasource"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+// driverPackages has the package that registers each driver that Connect accepts.
+var driverPackages = map[string]string{
+	"pgx":      "github.com/jackc/pgx/v5/stdlib",
+	"pgx/v5":   "github.com/jackc/pgx/v5/stdlib",
+	"postgres": "github.com/lib/pq",
+	"mysql":    "github.com/go-sql-driver/mysql",
+	"sqlite":   "modernc.org/sqlite",
+	"sqlite3":  "github.com/mattn/go-sqlite3",
+}
+
+// A source is the driver and the data source that were passed to Connect.
+type source struct {
+	driverName string
+	dialect    dialect.Dialect
+	given      string // as the program wrote it
+	complete   string // with the settings that Connect adds
+}
+
+// newSource checks the arguments of Connect without dialing.
+func newSource(driverName, dataSource string) (*source, error) {
+	d, err := checkDriver(driverName)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkDataSource(d, dataSource); err != nil {
+		return nil, err
+	}
+
+	s := &source{driverName: driverName, dialect: d, given: dataSource}
+	if d == dialect.SQLite {
+		s.complete = datasource.WithSQLiteDefaults(driverName, dataSource)
+	} else {
+		s.complete = datasource.WithConnectTimeout(d, dataSource, serving.ConnectTimeout)
+	}
+	return s, nil
+}
+
+// checkDriver returns the dialect of a driver that is known and registered.
+func checkDriver(name string) (dialect.Dialect, error) {
+	pkg, known := driverPackages[name]
+	if !known {
+		// The name is a data source if the caller has swapped the arguments.
+		return "", fmt.Errorf("the driver %q is not known: use pgx, postgres, mysql (also for MariaDB), sqlite "+
+			"or sqlite3, or open a pool yourself and pass it to Open", datasource.Redact(name))
+	}
+
+	if registered := sql.Drivers(); !slices.Contains(registered, name) {
+		return "", fmt.Errorf("the driver %q is not among those that the program links, %q: import _ %q",
+			name, registered, pkg)
+	}
+	return dialect.Of(name)
+}
+
+// checkDataSource refuses a data source that is missing, or is meant for another database.
+func checkDataSource(d dialect.Dialect, dataSource string) error {
+	const empty = "the data source is empty: "
+	switch path, _, _ := strings.Cut(dataSource, "?"); {
+	case dataSource == "" && d == dialect.Postgres:
+		return nil // The driver reads the PG* variables.
+	case dataSource == "" && d == dialect.MySQL:
+		return errors.New(empty + "use user:password@tcp(host:3306)/database")
+	case path == "" && d == dialect.SQLite:
+		return errors.New(empty + "pass the name of a file")
+	}
+
+	if why := datasource.Mismatch(d, dataSource); why != "" {
+		// The text names the field of a router's Config.
+		return errors.New("the data source " + strings.ReplaceAll(why, "DriverName", "driverName"))
+	}
+	return nil
+}
+
+// openPool returns a pool that keeps all of its connections while they are idle. It does not dial.
+func (s *source) openPool(limit int) (*sql.DB, error) {
+	pool, err := sql.Open(s.driverName, s.complete)
+	if err != nil {
+		return nil, &sourceError{datasource.Unparsable(s.dialect, err), err}
+	}
+
+	pool.SetMaxOpenConns(limit)
+	pool.SetMaxIdleConns(limit)
+	return pool, nil
+}
+
+// explain wraps the error of an attempt to connect, so that its text names the data source and has
+// no password. A nil source, which an App from Open has, returns err.
+func (s *source) explain(err error) error {
+	if s == nil || err == nil {
+		return err
+	}
+
+	name := fmt.Sprintf("data source %q", datasource.Redact(s.given))
+	if s.given == "" {
+		name = "the data source is empty, so the PG* variables and the driver's defaults apply"
+	}
+	return &sourceError{name + ": " + datasource.Explain(s.dialect, s.complete, err), err}
+}
+
+// A sourceError replaces the text of a driver's error, which may quote a password.
+type sourceError struct {
+	text string
+	err  error
+}
+
+func (e *sourceError) Error() string { return e.text }
+func (e *sourceError) Unwrap() error { return e.err }

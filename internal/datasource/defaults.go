@@ -1,0 +1,117 @@
+package datasource
+
+import (
+	"fmt"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// WithConnectTimeout returns dsn with a connect timeout of whole seconds, unless the program may
+// have chosen one. A data source of SQLite is returned as it is.
+func WithConnectTimeout(d dialect.Dialect, dsn string, timeout time.Duration) string {
+	seconds := int(timeout.Seconds())
+	switch d {
+	case dialect.Postgres:
+		return postgresWithTimeout(dsn, fmt.Sprintf("connect_timeout=%d", seconds))
+	case dialect.MySQL:
+		return mysqlWithTimeout(dsn, fmt.Sprintf("timeout=%ds", seconds))
+	}
+	return dsn
+}
+
+func postgresWithTimeout(dsn, option string) string {
+	// The data source overrides the environment and a service file, so an added timeout would
+	// replace one from there. A registered configuration of pgx takes no options.
+	if os.Getenv("PGCONNECT_TIMEOUT") != "" || os.Getenv("PGSERVICE") != "" || pgxRegistered.MatchString(dsn) {
+		return dsn
+	}
+
+	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
+		if hasOption(dsn, "connect_timeout", "service") {
+			return dsn
+		}
+		return withOption(dsn, option)
+	}
+
+	pairs := keyValues(dsn)
+	_, hasTimeout := pairs["connect_timeout"]
+	_, hasService := pairs["service"]
+	if hasTimeout || hasService {
+		return dsn
+	}
+	// At the end, the option would become the value of a last pair such as "password=".
+	return option + " " + dsn
+}
+
+func mysqlWithTimeout(dsn, option string) string {
+	// The driver reads options only after the last slash, since a password may hold any character.
+	slash := strings.LastIndexByte(dsn, '/')
+	if slash < 0 || hasOption(dsn[slash:], "timeout") {
+		return dsn
+	}
+	return dsn[:slash] + withOption(dsn[slash:], option)
+}
+
+// WithSQLiteDefaults returns dsn with those of the following settings that it lacks: a statement
+// waits 10 s for a lock, the journal is a write-ahead log, and a transaction takes the write lock
+// when it begins. The driver "sqlite3" is github.com/mattn/go-sqlite3, and any other has the options
+// of modernc.org/sqlite.
+func WithSQLiteDefaults(driverName, dsn string) string {
+	busyTimeout := "_pragma=busy_timeout(10000)"
+	journal := "_pragma=journal_mode(wal)"
+	if driverName == "sqlite3" {
+		busyTimeout = "_busy_timeout=10000"
+		journal = "_journal_mode=WAL"
+	}
+
+	if !HasBusyTimeout(dsn) {
+		dsn = withOption(dsn, busyTimeout)
+	}
+	if !hasOption(dsn, "_journal_mode", "_journal") && !hasPragma(dsn, "journal_mode") {
+		dsn = withOption(dsn, journal)
+	}
+	if !hasOption(dsn, "_txlock") {
+		dsn = withOption(dsn, "_txlock=immediate")
+	}
+	return dsn
+}
+
+// HasBusyTimeout reports whether a data source of SQLite sets a busy timeout.
+func HasBusyTimeout(dsn string) bool {
+	return hasOption(dsn, "_busy_timeout", "_timeout") || hasPragma(dsn, "busy_timeout")
+}
+
+// queryOf returns the options after the first question mark.
+func queryOf(dsn string) url.Values {
+	_, query, _ := strings.Cut(dsn, "?")
+	options, _ := url.ParseQuery(query) // The driver reports a malformed option.
+	return options
+}
+
+// hasOption reports whether the query of dsn has one of the keys.
+func hasOption(dsn string, keys ...string) bool {
+	return slices.ContainsFunc(keys, queryOf(dsn).Has)
+}
+
+// hasPragma reports whether the query of dsn has a _pragma option that sets name.
+func hasPragma(dsn, name string) bool {
+	return slices.ContainsFunc(queryOf(dsn)["_pragma"], func(pragma string) bool {
+		return strings.Contains(strings.ToLower(pragma), name)
+	})
+}
+
+// withOption appends option to the query of dsn.
+func withOption(dsn, option string) string {
+	switch _, query, found := strings.Cut(dsn, "?"); {
+	case !found:
+		return dsn + "?" + option
+	case query == "" || strings.HasSuffix(query, "&"):
+		return dsn + option
+	}
+	return dsn + "&" + option
+}

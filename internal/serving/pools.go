@@ -1,0 +1,16 @@
+package serving
+
+import "time"
+
+// These are the settings of the pools that ha.Connect and hapgx.Open create.
+const (
+	// BackgroundConns is the limit of a background pool.
+	BackgroundConns = 8
+	// ConnectTimeout ends a dial to a host that has gone silent. The operating system would wait for
+	// about two minutes, and such dials can fill a pool after a failover.
+	ConnectTimeout = 5 * time.Second
+)
+
+// OwnPools makes the Close method of an *ha.App call closePools, which closes the pools that were
+// opened for that App. Package ha sets it.
+var OwnPools func(app any, closePools func() error)

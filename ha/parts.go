@@ -178,12 +178,18 @@ func (a *App) Mutex(name string, opts *election.MutexOptions) (*election.Mutex, 
 
 // Invalidator keeps one of the program's caches consistent on all nodes. Call it once for each
 // cache, with its Name and at least Flush. It always sets DeferAtStartup, so that startup code can
-// invalidate entries without waiting for Serve.
+// invalidate entries without waiting for Serve. For a new cache, use [Cache].
 func (a *App) Invalidator(cfg cache.InvalidatorConfig) (*cache.Invalidator, error) {
 	cfg.Node = cmp.Or(cfg.Node, a.node)
 	cfg.DeferAtStartup = true
 	if cfg.DB == nil {
 		cfg.DB = a.db
 	}
-	return part(a, fmt.Sprintf("Invalidator %q", cfg.Name), &cfg, cache.NewInvalidator)
+
+	return part(a, invalidatorPartName(cfg.Name), &cfg, func(c cache.InvalidatorConfig) (*cache.Invalidator, error) {
+		if a.created[cachePartName(c.Name)] != nil {
+			return nil, errCacheNameInUse
+		}
+		return cache.NewInvalidator(c)
+	})
 }

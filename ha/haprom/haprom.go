@@ -7,7 +7,9 @@
 //	prometheus.MustRegister(haprom.NewCollector(app, nil))
 //
 // The metrics are those of each part's own collector, such as jobsprom's. They name nodes, queues
-// and caches, so keep the route from the public.
+// and caches, so keep the route from the public. A cache of [ha.Cache] has the metrics of cacheprom,
+// and also nines_cache_entries, nines_cache_hits_total, nines_cache_misses_total and
+// nines_cache_load_failures_total.
 package haprom
 
 import (
@@ -53,9 +55,9 @@ func Handler(app *ha.App) http.Handler {
 }
 
 // NewCollector returns a collector of the parts that app has at each scrape, including the library's
-// parts that were passed to App.Add. It covers every invalidator and forwarder, and the first part
-// of each other type. The labels, which may be nil, are added to every metric. It panics if app is
-// nil.
+// parts that were passed to App.Add. It covers every invalidator and forwarder, every cache of
+// [ha.Cache], and the first part of each other type. The labels, which may be nil, are added to every
+// metric. It panics if app is nil.
 func NewCollector(app *ha.App, labels prometheus.Labels) prometheus.Collector {
 	if app == nil {
 		panic("haprom: NewCollector of a nil App")
@@ -82,6 +84,8 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		switch part := part.(type) {
 		case *cache.Invalidator:
 			kind += part.Stats().Name
+		case cachePart: // It has the metrics of an invalidator too.
+			kind = fmt.Sprintf("%T%s", part.Invalidator(), part.Stats().Name)
 		case serving.ForwarderPart[*forward.Forwarder]:
 			kind += part.Stats().Name
 		}
@@ -107,6 +111,8 @@ func collectorOf(part any, labels prometheus.Labels) prometheus.Collector {
 		return ratelimitprom.NewCollector(part, labels)
 	case *cache.Invalidator:
 		return cacheprom.NewInvalidatorCollector(part, labels)
+	case cachePart:
+		return newCacheCollector(part, labels)
 	case serving.ForwarderPart[*forward.Forwarder]:
 		return forwardprom.NewCollector(part.Forwarder(), labels)
 	case *election.Elector:

@@ -1,16 +1,13 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/binary"
 	"fmt"
 	"io"
 	"math"
-	"net"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,11 +41,11 @@ func fanoutClients(job fanoutJob, emit func(any)) error {
 		addrs = addrs[1:] // every message has to cross to another node
 	}
 	for i := range a.counts {
-		r, err := subscribe(addrs[i%len(addrs)], parties[job.library()].hello, topics[i%len(topics)])
+		c, err := subscribe(addrs[i%len(addrs)], parties[job.library()].hello, topics[i%len(topics)])
 		if err != nil {
 			return err
 		}
-		go a.read(r, &a.counts[i])
+		go a.read(c, &a.counts[i])
 	}
 	var publishers []io.Writer
 	for _, addr := range job.Addrs[:job.origins()] {
@@ -60,10 +57,10 @@ func fanoutClients(job fanoutJob, emit func(any)) error {
 	return serveRequests(emit, a.wait)
 }
 
-func (a *audience) read(r *bufio.Reader, count *atomic.Int64) {
+func (a *audience) read(c *clientSocket, count *atomic.Int64) {
 	mark, n := []byte(fanoutMark), 0
 	for {
-		b, err := readFrame(r)
+		b, err := c.read()
 		if err != nil {
 			return // wait notices what is missing
 		}
@@ -76,7 +73,7 @@ func (a *audience) read(r *bufio.Reader, count *atomic.Int64) {
 			}
 			a.mu.Unlock()
 		}
-		if n += bytes.Count(b, mark); r.Buffered() == 0 {
+		if n += bytes.Count(b, mark); c.in.Buffered() == 0 {
 			count.Store(int64(n))
 		}
 	}
@@ -118,52 +115,4 @@ func (a *audience) wait(q fanoutWait) (l fanoutLatency, err error) {
 	}
 	a.ms = a.ms[:0]
 	return l, nil
-}
-
-// subscribe opens a WebSocket and says hello.
-func subscribe(addr string, hello []string, topic string) (*bufio.Reader, error) {
-	c, err := net.Dial("tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	fmt.Fprint(c, "GET /ws HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n")
-	r := bufio.NewReaderSize(c, 16<<10) // more than is in flight
-	resp, err := http.ReadResponse(r, nil)
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode != http.StatusSwitchingProtocols {
-		return nil, fmt.Errorf("handshake: %s", resp.Status)
-	}
-	for _, h := range hello {
-		h = strings.ReplaceAll(h, "TOPIC", topic)
-		if _, err := c.Write(append([]byte{0x81, 0x80 | byte(len(h)), 0, 0, 0, 0}, h...)); err != nil {
-			return nil, err
-		}
-		if _, err := readFrame(r); err != nil {
-			return nil, err
-		}
-	}
-	return r, nil
-}
-
-// readFrame returns the payload of a server's frame that fits the buffer. It is valid until the
-// next read.
-func readFrame(r *bufio.Reader) ([]byte, error) {
-	b, err := r.Peek(2)
-	if err != nil {
-		return nil, err
-	}
-	head, n := 2, int(b[1])
-	if n == 126 {
-		if b, err = r.Peek(4); err != nil {
-			return nil, err
-		}
-		head, n = 4, int(binary.BigEndian.Uint16(b[2:]))
-	}
-	if b, err = r.Peek(head + n); err != nil {
-		return nil, err
-	}
-	_, err = r.Discard(len(b))
-	return b[head:], err
 }

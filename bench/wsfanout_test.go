@@ -2,9 +2,16 @@ package main
 
 import (
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/nines-go/nines/internal/timing"
 )
 
 func TestTuneRefusesBadFlags(t *testing.T) {
@@ -17,6 +24,34 @@ func TestTuneRefusesBadFlags(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %s", err, want)
 		}
+	}
+}
+
+// A hub drops a client that is silent for three ping intervals, which a run with -step can outlast.
+func TestClientsRespondToPings(t *testing.T) {
+	ctx := timing.Context(t)
+	pinged := make(chan error, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, err := websocket.Accept(w, r, nil)
+		if err != nil {
+			pinged <- err
+			return
+		}
+		defer conn.CloseNow()
+
+		pinged <- conn.Ping(conn.CloseRead(ctx)) // Ping waits for a pong with the same payload.
+	}))
+	defer server.Close()
+
+	c, err := subscribe(server.Listener.Addr().String(), nil, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.conn.Close()
+	go new(audience).read(c, new(atomic.Int64))
+
+	if err := <-pinged; err != nil {
+		t.Error(err)
 	}
 }
 

@@ -75,6 +75,12 @@ func (r row) atMost(part, of float64, what string) row {
 	return r
 }
 
+// relativeTo sets the ratio of a row that has no goal.
+func (r row) relativeTo(of float64) row {
+	r.Ratio = r.Ours / of
+	return r
+}
+
 // noAllocs sets the verdict of a row of allocations for each operation. They are counted over a
 // whole process, so that what timers and batches allocate leaves a fraction.
 func (r row) noAllocs() row {

@@ -86,7 +86,7 @@ var fanoutGroups = []struct {
 	{"5000", func(b *bench) ([]row, error) { return fanoutAlone(b, 5000, 3) }},
 	{"wscentrifuge", fanoutTranslated},
 	{"user", fanoutUsers}, {"user", fanoutEphemeral}, {"user", fanoutEverywhere},
-	{"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
+	{"replica", fanoutReplica}, {"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
 	{"redis", fanoutRedis}, {"redis-nodes", fanoutRedisNodes}, {"redis-idle", fanoutRedisIdle}, {"redis-resume", fanoutResume},
 }
 
@@ -180,6 +180,28 @@ func fanoutUsers(b *bench) ([]row, error) {
 		broker.row("three.broker.deliveries.1000", "1/s", "deep.rate"),
 		broker.row("three.broker.cpu", "s/M", "full.cpu"),
 		replicated.row("three.broker.replicated.deliveries", "1/s", "full.rate"),
+	}, nil
+}
+
+// fanoutReplica is a topic for each client, on three nodes. The mesh encrypts and keeps two copies,
+// so the ratios are to centrifuge with TLS and a replica. The peers without them show their cost.
+func fanoutReplica(b *bench) ([]row, error) {
+	const replicated = redis + "+replica"
+	job, loads := b.plan(3, "paced", "full", "deep")
+	got, err := b.fanout(job, []string{redis, redis + "+batch", replicated, replicated + "+batch", "ours"}, nil, loads)
+	if err != nil {
+		return nil, err
+	}
+
+	line := func(name, unit, figure string, best func([]float64) float64) row {
+		return got.row("three.replica."+name, unit, figure).relativeTo(best(got.of(replicated, figure)))
+	}
+	return []row{
+		line("deliveries", "1/s", "full.rate", slices.Max),
+		line("deliveries.1000", "1/s", "deep.rate", slices.Max),
+		line("cpu5k", "s/M", "paced.cpu", slices.Min),
+		line("p50", "ms", "paced.p50", slices.Min),
+		line("p99", "ms", "paced.p99", slices.Min),
 	}, nil
 }
 

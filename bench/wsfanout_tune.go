@@ -12,7 +12,8 @@ import (
 
 // tuneParties are the parties that -party accepts.
 var tuneParties = []string{
-	"ours", oursRedis, oursNATS, oursNATS + "+replica", redis, redis + "+batch", redis + "+replica", coreNATS, coreNATS + "+batch",
+	"ours", oursRedis, oursNATS, oursNATS + "+replica", redis, redis + "+batch", redis + "+replica",
+	redis + "+replica+batch", coreNATS, coreNATS + "+batch",
 }
 
 // tuneFigures are the figures of measure that tune prints, in their order.

@@ -19,8 +19,8 @@ type (
 func init() {
 	products["jobs"] = jobsRows
 	groupsOf["jobs"] = []string{
-		"requests", "results", "default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique", "schedules",
-		"snapshot", "history", "start", "memory",
+		"requests", "results", "distant", "default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique",
+		"schedules", "snapshot", "history", "start", "memory",
 	}
 }
 
@@ -43,6 +43,8 @@ func jobsRows(b *bench) (rows []row, err error) {
 		return requestRows(b)
 	case "results":
 		return resultRows(b)
+	case "distant":
+		return distantRows(b)
 	}
 
 	n, few, finished := 50_000, 4_000, 1_000_000

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -26,7 +25,7 @@ type durableServer struct {
 	pid         string
 	admin       *sql.DB        // has no delay
 	statements  statementCount // MySQL counts its own, because its driver hides those of transactions
-	roundTrip   atomic.Int64   // added for pgx, in nanoseconds
+	link        distantLink    // of pgx
 }
 
 // newDurableServer starts a server for the driver "pgx" or "mysql". The process must not have
@@ -59,7 +58,7 @@ func newDurableServer(t *labTB, driver string) *durableServer {
 
 // reset leaves only the application's table, without rows.
 func (s *durableServer) reset() {
-	s.roundTrip.Store(0)
+	s.link.setDelay(0)
 	statements := []string{`DROP DATABASE app`, `CREATE DATABASE app`, `USE app`}
 	if s.driver == "pgx" {
 		statements = []string{`DROP SCHEMA public CASCADE`, `CREATE SCHEMA public`}
@@ -73,7 +72,7 @@ func (s *durableServer) pgxConfig() *pgxpool.Config {
 	cfg := got(pgxpool.ParseConfig(s.dsn))
 	cfg.MaxConns = durablePool
 	cfg.ConnConfig.Tracer = &s.statements
-	cfg.ConnConfig.DialFunc = dialDistant(&s.roundTrip)
+	cfg.ConnConfig.DialFunc = s.link.dial
 	return cfg
 }
 
@@ -94,11 +93,13 @@ func (s *durableServer) number(query string) (n float64) {
 	return n
 }
 
-// totals returns the statements, writing commits and milliseconds of CPU so far.
+// totals returns the statements, writing commits and milliseconds of CPU so far, and for pgx also
+// the round trips.
 func (s *durableServer) totals() figures {
 	f := figures{"server": cpuMillis(s.pid, true), "client": cpuMillis(fmt.Sprint(os.Getpid()), false)}
 	if s.driver == "pgx" {
 		f["statements"] = float64(s.statements.Load())
+		f["trips"] = float64(s.link.writes.Load())
 		f["commits"] = s.number(`SELECT txid_current()`)
 	} else {
 		const status = `SELECT variable_value FROM performance_schema.global_status WHERE variable_name=`

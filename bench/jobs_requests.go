@@ -14,7 +14,7 @@ var roundTrips = []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond}
 type figures map[string]float64
 
 var figureUnits = map[string]string{
-	"rate": "jobs/s", "p50": "ms", "p99": "ms", "statements": "a job", "commits": "a job",
+	"rate": "jobs/s", "p50": "ms", "p99": "ms", "statements": "a job", "commits": "a job", "trips": "a job",
 	"server": "CPU ms a job", "client": "CPU ms a job",
 }
 
@@ -40,53 +40,6 @@ func (t tally) row(scenario, party, figure string) row {
 		}
 	}
 	return r.also(figure)
-}
-
-// resultRows measures one node that works off a backlog, until the database has all results.
-func resultRows(b *bench) ([]row, error) {
-	t := &labTB{}
-	defer t.end()
-	server := newDurableServer(t, "pgx")
-
-	for _, worker := range []string{"complete", "output", "fail"} {
-		scenario := func(roundTrip time.Duration) string {
-			return fmt.Sprintf("jobs.results.%s.%dms", worker, roundTrip.Milliseconds())
-		}
-		hasGoal := func(roundTrip time.Duration) bool { return worker == "complete" && roundTrip == 2*time.Millisecond }
-
-		all := tally{}
-		for round := range b.rounds {
-			trips := roundTrips
-			if b.quick && round > 0 { // Only the row with a goal is repeated.
-				if trips = roundTrips[1:2]; !hasGoal(trips[0]) {
-					break
-				}
-			}
-			for _, party := range []string{"ours", "river", "river tuned"} {
-				s := openShop(server, party, 1)
-				s.backlog(worker, 200, 0) // This opens the connections.
-				for _, roundTrip := range trips {
-					n := 3000
-					if roundTrip > 10*time.Millisecond {
-						n = 1000
-					}
-					all.add(scenario(roundTrip), party, s.backlog(worker, n, roundTrip))
-				}
-				s.close()
-			}
-		}
-
-		for _, roundTrip := range roundTrips {
-			for _, figure := range []string{"rate", "statements", "commits", "server", "client"} {
-				r := all.row(scenario(roundTrip), "ours", figure)
-				if figure == "rate" && hasGoal(roundTrip) {
-					r = r.atLeast(1.2, r.Peers["river tuned"], "River tuned")
-				}
-				b.report(r)
-			}
-		}
-	}
-	return nil, nil
 }
 
 // requestRows measures three nodes that get a steady stream of requests, each of which enqueues a
@@ -120,7 +73,7 @@ func (c requestCase) measure(length time.Duration) tally {
 
 	all := tally{}
 	for _, party := range c.parties {
-		s := openShop(server, party, 3)
+		s := openShop(server, party, 3, usualWorkers(party))
 		s.stream(c.rate, 3*time.Second, c.roundTrips[len(c.roundTrips)-1]) // The cluster and the pools settle.
 		for _, roundTrip := range c.roundTrips {
 			all.add(c.scenario(roundTrip), party, s.stream(c.rate, length, roundTrip))
@@ -153,18 +106,18 @@ type shop struct {
 	delays chan time.Duration // from each request until the start of its job
 }
 
-func openShop(server *durableServer, party string, nodes int) *shop {
+func openShop(server *durableServer, party string, nodes, workers int) *shop {
 	server.reset()
 	s := &shop{server: server, delays: make(chan time.Duration, 10_000)}
 	for range nodes {
-		s.nodes = append(s.nodes, startShopNode(&s.labTB, server, party, func(job shipment) { s.delays <- time.Since(job.At) }))
+		s.nodes = append(s.nodes, startShopNode(&s.labTB, server, party, workers, func(job shipment) { s.delays <- time.Since(job.At) }))
 	}
 	return s
 }
 
 // close stops the nodes, and checks that each effect has happened once.
 func (s *shop) close() {
-	s.server.roundTrip.Store(0)
+	s.server.link.setDelay(0)
 	s.end()
 	if n := s.server.number(`SELECT count(*) FROM orders WHERE shipped<>1`); n > 0 {
 		s.Fatalf("%v orders were not shipped exactly once", n)
@@ -194,13 +147,13 @@ func (s *shop) backlog(worker string, n int, roundTrip time.Duration) figures {
 	}
 
 	time.Sleep(300 * time.Millisecond) // River sends no notification soon after another.
-	s.server.roundTrip.Store(int64(roundTrip))
+	s.server.link.setDelay(roundTrip)
 	s.nodes[0].fill(all)
 	return s.server.measure(n, func() { s.finish(n) })
 }
 
 func (s *shop) stream(rate int, length, roundTrip time.Duration) figures {
-	s.server.roundTrip.Store(int64(roundTrip))
+	s.server.link.setDelay(roundTrip)
 	errs := make([]error, int(length.Seconds()*float64(rate)))
 
 	var delays []float64

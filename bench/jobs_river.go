@@ -53,15 +53,17 @@ func (b riverBench[TTx]) migrate() {
 func (b riverBench[TTx]) client(tuned bool, started func(delay time.Duration)) *river.Client[TTx] {
 	w := river.NewWorkers()
 	river.AddWorker(w, &riverWorker{started: started})
-	return b.clientOf(w, tuned)
+	if tuned {
+		return b.clientOf(w, manyWorkers, true)
+	}
+	return b.clientOf(w, fewWorkers, false)
 }
 
-// clientOf is client with other workers.
-func (b riverBench[TTx]) clientOf(w *river.Workers, tuned bool) *river.Client[TTx] {
-	cfg := &river.Config{Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}}, Workers: w, Logger: slog.New(slog.DiscardHandler)}
+// clientOf is client with other workers, of which it runs up to limit at once.
+func (b riverBench[TTx]) clientOf(w *river.Workers, limit int, tuned bool) *river.Client[TTx] {
+	cfg := &river.Config{Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: limit}}, Workers: w, Logger: slog.New(slog.DiscardHandler)}
 	if tuned {
 		cfg.FetchCooldown, cfg.FetchPollInterval = 2*time.Millisecond, 20*time.Millisecond
-		cfg.Queues[river.QueueDefault] = river.QueueConfig{MaxWorkers: 2000}
 	}
 	c, err := river.NewClient(b.driver, cfg)
 	if err != nil {

@@ -47,18 +47,32 @@ type shopNode struct {
 	unfinished string
 }
 
-// startShopNode runs a node until t ends. Its workers call started first.
-func startShopNode(t *labTB, s *durableServer, party string, started func(shipment)) shopNode {
-	switch party {
-	case "ours":
-		return startOurShop(t, s, 0, started)
-	case "interval":
-		return startOurShop(t, s, 100*time.Millisecond, started)
+// These are the numbers of jobs that a node may run at once.
+const (
+	fewWorkers  = 100  // the default of nines
+	manyWorkers = 2000 // the setting of River's own benchmark
+)
+
+// usualWorkers returns the workers that a party has unless a row's name gives their number.
+func usualWorkers(party string) int {
+	if party == "river tuned" {
+		return manyWorkers
 	}
-	return startRiverShop(t, s, party == "river tuned", started)
+	return fewWorkers
 }
 
-func startOurShop(t *labTB, s *durableServer, claimInterval time.Duration, started func(shipment)) shopNode {
+// startShopNode runs a node until t ends. Its workers call started first.
+func startShopNode(t *labTB, s *durableServer, party string, limit int, started func(shipment)) shopNode {
+	switch party {
+	case "ours":
+		return startOurShop(t, s, limit, 0, started)
+	case "interval":
+		return startOurShop(t, s, limit, 100*time.Millisecond, started)
+	}
+	return startRiverShop(t, s, limit, party == "river tuned", started)
+}
+
+func startOurShop(t *labTB, s *durableServer, limit int, claimInterval time.Duration, started func(shipment)) shopNode {
 	ctx, cancel := context.WithCancel(context.Background())
 	db := s.open(t)
 	inTx := func(ctx context.Context, statement string, order int, then func(*sql.Tx) error) error {
@@ -81,7 +95,7 @@ func startOurShop(t *labTB, s *durableServer, claimInterval time.Duration, start
 	}
 
 	app := got(ha.Open(ctx, db, "bench", &ha.Options{Logger: slog.New(slog.DiscardHandler)}))
-	runner := got(app.Jobs(&jobs.Config{ClaimInterval: claimInterval}))
+	runner := got(app.Jobs(&jobs.Config{Queues: map[string]int{"default": limit}, ClaimInterval: claimInterval}))
 	got(0, runner.Migrate(ctx))
 	got(0, jobs.AddWorker(runner, func(ctx context.Context, job *jobs.Job[shipment]) error {
 		started(job.Args)
@@ -116,7 +130,7 @@ func startOurShop(t *labTB, s *durableServer, claimInterval time.Duration, start
 	}
 }
 
-func startRiverShop(t *labTB, s *durableServer, tuned bool, started func(shipment)) shopNode {
+func startRiverShop(t *labTB, s *durableServer, limit int, tuned bool, started func(shipment)) shopNode {
 	ctx := context.Background()
 	pool := got(pgxpool.NewWithConfig(ctx, s.pgxConfig()))
 	t.Cleanup(pool.Close)
@@ -146,7 +160,7 @@ func startRiverShop(t *labTB, s *durableServer, tuned bool, started func(shipmen
 
 	b := riverBench[pgxTx]{driver: riverpgxv5.New(pool)}
 	b.migrate()
-	client := b.clientOf(workers, tuned)
+	client := b.clientOf(workers, limit, tuned)
 	got(0, client.Start(ctx))
 	t.Cleanup(func() { _ = client.Stop(ctx) })
 

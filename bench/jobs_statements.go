@@ -32,10 +32,11 @@ func slotsThatRun(schedules int, functions bool) float64 {
 	const roundTrip, settle, window = 20 * time.Millisecond, 3 * time.Second, 10 * time.Second
 	t := &labTB{}
 	defer t.end()
-	var delay, calls atomic.Int64
+	var link distantLink
+	var calls atomic.Int64
 	_, dsn := t.database("pgx")
 	cfg := got(pgx.ParseConfig(dsn))
-	cfg.DialFunc = dialDistant(&delay)
+	cfg.DialFunc = link.dial
 	db := sqlx.NewDb(stdlib.OpenDB(*cfg), "pgx")
 	defer db.Close()
 	db.SetMaxIdleConns(10)
@@ -50,27 +51,33 @@ func slotsThatRun(schedules int, functions bool) float64 {
 	}
 	defer oursRun(r)()
 	got(0, await("the schedules", 100*time.Millisecond, func() (bool, error) { return len(r.Stats().Schedules) == schedules, nil }))
-	delay.Store(int64(roundTrip))
+	link.setDelay(roundTrip)
 	time.Sleep(time.Until(time.Now().Add(settle).Truncate(time.Second))) // The window begins with a slot.
 	calls.Store(0)
 	time.Sleep(window)
 	return float64(calls.Load()) / float64(schedules) / window.Seconds()
 }
 
-// distantConn delays each write. pgx makes one for each round trip.
-type distantConn struct {
-	net.Conn
-	delay *atomic.Int64
+// A distantLink delays and counts the writes to its connections. pgx makes one for each round trip.
+type distantLink struct {
+	delay  atomic.Int64 // in nanoseconds
+	writes atomic.Int64
 }
 
-func dialDistant(delay *atomic.Int64) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return distantConn{conn, delay}, err
-	}
+func (l *distantLink) setDelay(d time.Duration) { l.delay.Store(int64(d)) }
+
+func (l *distantLink) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	return distantConn{conn, l}, err
+}
+
+type distantConn struct {
+	net.Conn
+	link *distantLink
 }
 
 func (c distantConn) Write(b []byte) (int, error) {
-	time.Sleep(time.Duration(c.delay.Load()))
+	c.link.writes.Add(1)
+	time.Sleep(time.Duration(c.link.delay.Load()))
 	return c.Conn.Write(b)
 }

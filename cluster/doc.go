@@ -19,8 +19,8 @@
 //	replies := node.Gather(ctx, "greet", []byte("world")) // one reply from each member
 //
 // It is not a consensus system. [Node.Alive] is one node's view, and views differ while nodes
-// cannot communicate. Use package election for work that must happen only once. Messages are kept
-// in memory only.
+// cannot communicate. [Node.Owner] divides work that may run twice among the members of that view.
+// Use package election for work that must happen only once. Messages are kept in memory only.
 //
 // The [guide] covers deployment, the ways to send, failure detection and readiness. For
 // troubleshooting, see [operations]. Package clustertest runs nodes on a simulated network.

@@ -10,7 +10,9 @@ import (
 
 func TestGuideShowsTheTestedCode(t *testing.T) {
 	guide := string(must(os.ReadFile("../../../../docs/stateful-servers.md")))
-	for _, file := range []string{"sessions.go", "cookies.go", "agents.go", "owners.go", "loops.go"} {
+	for _, file := range []string{
+		"sessions.go", "cookies.go", "agents.go", "owners.go", "ticker.go", "tagged.go", "takeover.go", "loops.go",
+	} {
 		_, code, _ := strings.Cut(string(must(os.ReadFile(file))), "\n)\n\n") // after the imports
 		require.True(t, strings.Contains(guide, "```go\n"+code+"```"), "the guide differs from %s", file)
 	}

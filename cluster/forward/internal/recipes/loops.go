@@ -2,7 +2,6 @@ package recipes
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"sync"
 
@@ -97,15 +96,8 @@ func awaitChosen(ctx context.Context, node *cluster.Node, name string, want bool
 	return ctx.Err() == nil
 }
 
-// chosen reports whether this node has the highest hash for name among those that take loops.
+// chosen reports whether this node owns name among those that take loops.
 func chosen(node *cluster.Node, name string) bool {
-	var best, highest string
-	for _, id := range node.Alive() {
-		eligible := node.Tag(id, "loops") == "on" && node.Fate(id) != cluster.FateDraining
-		hash := sha256.Sum256([]byte(id + name))
-		if eligible && string(hash[:]) > highest {
-			best, highest = id, string(hash[:])
-		}
-	}
-	return best == node.ID()
+	takesLoops := func(id string) bool { return node.Tag(id, "loops") == "on" }
+	return node.Owner(name, takesLoops) == node.ID()
 }

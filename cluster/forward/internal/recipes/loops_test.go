@@ -11,12 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/ha"
-	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -80,23 +78,14 @@ func TestLoops(t *testing.T) {
 
 // With TCP links, such a node stays a member.
 func TestLoopsLeaveANodeThatAloneHasLostTheDatabase(t *testing.T) {
-	var paths []*faultnet.Proxy
-	g := startRig(t, "loops", func(cfg *nodeConfig) {
-		server := must(pgconn.ParseConfig(cfg.DSN))
-		path := must(faultnet.ListenProxy(fmt.Sprint(server.Host, ":", server.Port)))
-		t.Cleanup(path.Close)
-		paths = append(paths, path)
-
-		_, port, _ := strings.Cut(path.Addr(), ":")
-		cfg.DSN = strings.Replace(cfg.DSN, fmt.Sprint(server.Port), port, 1)
-		cfg.ClusterAddr = "127.0.0.1:0"
-	})
+	paths := databasePaths{t: t}
+	g := startRig(t, "loops", paths.add, func(cfg *nodeConfig) { cfg.ClusterAddr = "127.0.0.1:0" })
 	g.awaitSpread()
 
-	paths[1].Cut()
+	paths.proxies[1].Cut()
 	g.awaitSpread(1)
 
-	paths[1].Heal()
+	paths.proxies[1].Heal()
 	g.awaitSpread()
 }
 

@@ -16,12 +16,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -29,6 +31,11 @@ import (
 var programs = map[string]func(*ha.App, *http.ServeMux) error{
 	"sessions": mountMCP, "agents": mountAgents, "owners": mountCounters, "loops": mountLoops,
 	"cookies": mountSite,
+
+	"ticker":    mountPoller(func(app *ha.App, p poller) error { return p.start(app, nil) }),
+	"tagged":    mountPoller(startOnWorker),
+	"takeover":  mountPoller(startWithTakeover),
+	"no ticker": mountPoller(func(*ha.App, poller) error { return nil }),
 }
 
 type nodeConfig struct{ Program, DSN, Addr, ClusterAddr string }
@@ -127,6 +134,29 @@ func startRig(t *testing.T, program string, changes ...func(*nodeConfig)) *rig {
 		g.start(i)
 	}
 	return g
+}
+
+// databasePaths gives each node a path to the database that the test can cut.
+type databasePaths struct {
+	t       *testing.T
+	proxies []*faultnet.Proxy
+}
+
+// add is a change for startRig.
+func (d *databasePaths) add(cfg *nodeConfig) {
+	server := must(pgconn.ParseConfig(cfg.DSN))
+	path := must(faultnet.ListenProxy(fmt.Sprint(server.Host, ":", server.Port)))
+	d.t.Cleanup(path.Close)
+	d.proxies = append(d.proxies, path)
+
+	_, port, _ := strings.Cut(path.Addr(), ":")
+	cfg.DSN = strings.Replace(cfg.DSN, fmt.Sprint(server.Port), port, 1)
+}
+
+func (d *databasePaths) cutAll() {
+	for _, path := range d.proxies {
+		path.Cut()
+	}
 }
 
 // start starts a node, and waits until the load balancer uses it.

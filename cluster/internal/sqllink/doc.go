@@ -39,5 +39,6 @@
 //
 // Between processes that both listen, a notification carries a copy of each row (push.go). While
 // those arrive, an idle process without a port makes one statement for each heartbeat (schedule.go).
+// A process that has been quiet may then make a few inserts without the usual pause between them.
 // A process listens on a pgx connection of its pool (notify.go), or with a Listener (listener.go).
 package sqllink

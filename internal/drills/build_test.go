@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -28,13 +29,17 @@ const (
 	firstWithForwarder = 6
 	// This one's manual is also the first to ask for a connect timeout with every driver.
 	firstWithBackgroundPool = 7
+	firstWithConnect        = 9
 )
 
 // workingTree is the root of the repository. Abs fails only without a working directory.
 var workingTree, _ = filepath.Abs("../..")
 
 // variants has the files of which each build takes one, and the modules that have their imports.
+// A file such as pgx_since9.go goes with pgx.go.
 var variants = map[string]string{"pgx.go": ".", "redis.go": "wsfanout/redisbroker", "traced.go": "internal/connbudget/wrappertest"}
+
+var sinceSuffix = regexp.MustCompile(`_since\d+`)
 
 func (s setup) variant() string {
 	switch {
@@ -65,7 +70,7 @@ func (b *builder) prepare(t *testing.T, c cell, version string) {
 // program returns the path of the program for a version and a setup.
 func (b *builder) program(t *testing.T, version string, s setup) string {
 	sources := slices.DeleteFunc(sourcesFor(t, version), func(file string) bool {
-		name := filepath.Base(file)
+		name := sinceSuffix.ReplaceAllString(filepath.Base(file), "")
 		return variants[name] != "" && name != s.variant()
 	})
 	path := filepath.Join(b.dir, version+"-"+strings.TrimSuffix(s.variant(), ".go"))

@@ -54,7 +54,7 @@ func rotateUser(r *rig, hold func()) {
 	r.db.exec(grant...)
 	r.db.user = "drill2"
 	for _, n := range r.nodes {
-		n.begin("move source", r.source(n.link.Addr()))
+		n.begin("move source", n.source(n.link.Addr()))
 	}
 	r.wait(2 * rotationLifetime)
 

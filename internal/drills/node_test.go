@@ -33,6 +33,8 @@ type programConfig struct {
 	Replicas                  []string
 	MayHang                   bool // the driver will not return from some connections
 	MovingSource              bool // the command "move source" applies
+	MovingName                bool // the data source names databaseHost, and "move name" applies
+	Connects                  bool // call ha.Connect or hapgx.Open instead of ha.Open
 	Pooler, Listener          bool
 	MaxConns, BackgroundConns int
 	BusyConns                 int           // how many connections a web node keeps in use
@@ -101,17 +103,18 @@ func (n *node) config() programConfig {
 	cfg, db := n.rig.config, n.rig.db
 	cfg.Name, cfg.Addr, cfg.ClusterAddr = n.name, n.addr, n.clusterAddr
 	cfg.Idle = n.name == idleWorker
+	cfg.Connects = n.connects()
 
 	cfg.DSN, cfg.ReaderDSN = db.file, db.readerSource()
 	if n.link != nil {
-		cfg.DSN = n.rig.source(n.link.Addr())
+		cfg.DSN = n.source(n.link.Addr())
 	}
 	cfg.BackgroundDSN = cfg.DSN
 	if n.backgroundLink != nil {
-		cfg.BackgroundDSN = strings.Replace(n.rig.source(n.backgroundLink.Addr()), "/app0?", "/app?", 1)
+		cfg.BackgroundDSN = strings.Replace(n.source(n.backgroundLink.Addr()), "/app0?", "/app?", 1)
 	}
 	if n.rig.setup.replica {
-		cfg.Replicas = []string{n.rig.source(db.Addr(1))}
+		cfg.Replicas = []string{n.source(db.Addr(1))}
 		if len(db.poolers) > 0 {
 			cfg.Replicas[0] = strings.Replace(cfg.DSN, "/app0?", "/app1?", 1)
 		}
@@ -124,13 +127,44 @@ func (n *node) config() programConfig {
 	return cfg
 }
 
-// source returns the program's data source for addr, with a connect timeout if the manual of its
+// connects reports whether the node's next process leaves the background pool to the library.
+func (n *node) connects() bool {
+	r := n.rig
+	available := r.setup.connects && isAtLeast(r.t, r.version, firstWithConnect)
+
+	// Only Open takes a background pool with its own path, connector or lifetime.
+	needsOwnPools := r.separatePaths || r.config.MovingSource || r.config.Lifetime > 0
+
+	// In a deploy, both ways to open this release then meet the previous one.
+	keepsOpen := r.mixed && !slices.Contains(webNames, n.name)
+
+	return available && !needsOwnPools && !keepsOpen
+}
+
+// databaseHost is the name that the program resolves by itself.
+const databaseHost = "database.test"
+
+// source returns the node's data source for addr, with a connect timeout if the manual of its
 // version asks for one. A program without deadlines has none.
-func (r *rig) source(addr string) string {
+func (n *node) source(addr string) string {
+	r := n.rig
+	if r.config.MovingName {
+		_, port, _ := net.SplitHostPort(addr)
+		addr = net.JoinHostPort(databaseHost, port)
+	}
 	source := r.db.appSource(addr)
+	withTimeout := func(d time.Duration) string {
+		return source + fmt.Sprintf(r.db.either("&connect_timeout=%.0f", "?timeout=%.0fs"), d.Seconds())
+	}
+
+	hasDeadlines := r.config.Timeout > 0
+	addsTimeout := n.connects() && r.setup.pool == "" // hapgx.Open does not change the program's pool.
 	taught := r.setup.driver == "postgres" || isAtLeast(r.t, r.version, firstWithBackgroundPool)
-	if taught && r.config.Timeout > 0 {
-		source += fmt.Sprintf(r.db.either("&connect_timeout=%.0f", "?timeout=%.0fs"), connectTimeout.Seconds())
+	switch {
+	case addsTimeout && !hasDeadlines:
+		return withTimeout(0) // That turns it off.
+	case !addsTimeout && hasDeadlines && taught:
+		return withTimeout(connectTimeout)
 	}
 	return source
 }

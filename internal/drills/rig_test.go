@@ -41,6 +41,7 @@ type rig struct {
 	config  programConfig // what all nodes have in common
 
 	separatePaths bool // each pool of a node has its own path to the database
+	mixed         bool // the event runs both releases
 
 	db       *database
 	disk     *lab.Disk
@@ -153,6 +154,7 @@ func (r *rig) startServers(e event) {
 	if s.replica {
 		replicas++
 	}
+	r.mixed = e.mixed
 	r.builder.program(r.t, r.version, s)
 	r.db = startDatabase(r.t, s, replicas)
 	r.config = programConfig{

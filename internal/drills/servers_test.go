@@ -1,10 +1,11 @@
 package drills
 
 import (
+	"net"
+
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/drills/laws"
-	"github.com/nines-go/nines/internal/faultnet"
 )
 
 func stall(r *rig, hold func()) {
@@ -85,23 +86,27 @@ func (d *database) replacePrimary() (addr string) {
 	return d.Addr(standby)
 }
 
+// expectLostHost moves a real name for the setups that take only a data source. The others get a
+// connector, which leaves a router no name to watch.
 func expectLostHost(r *rig) {
-	r.config.MovingSource = true
+	r.config.MovingName = r.setup.connects
+	r.config.MovingSource = !r.setup.connects
 	expectSilence(r)
 }
 
 // loseHost is like switchover, but nothing that was sent to the old host ever gets a response, and
 // its name moves only after hold.
 func loseHost(r *rig, hold func()) {
-	lost, err := faultnet.NewBlackHole()
-	require.NoError(r.t, err)
-	r.t.Cleanup(lost.Close)
+	lost := map[*node]string{}
+	for _, n := range r.nodes {
+		lost[n] = n.blackHole()
+	}
 
 	r.fault(silentConnections)
 	defer r.outage("lost host")()
 	for _, n := range r.nodes {
 		n.link.Cut()
-		n.begin("move source", r.source(lost.Addr()))
+		n.moveTo(lost[n])
 		n.link.Silence()
 	}
 	hold()
@@ -109,8 +114,30 @@ func loseHost(r *rig, hold func()) {
 	r.promoteStandby()
 	for _, n := range r.nodes {
 		n.link.Heal()
-		n.begin("move source", r.source(n.link.Addr()))
+		n.moveTo(n.link.Addr())
 	}
+}
+
+// blackHole returns an address at which a dial gets no response. It has the port of the node's link,
+// because a name moves only the host.
+func (n *node) blackHole() (addr string) {
+	_, port, _ := net.SplitHostPort(n.link.Addr())
+	hole, err := n.rig.listen(net.JoinHostPort("127.0.0.2", port), n.link.Addr()).Vanish()
+	require.NoError(n.rig.t, err)
+
+	n.rig.t.Cleanup(hole.Close)
+	return hole.Addr()
+}
+
+// moveTo sends the node's new connections to addr.
+func (n *node) moveTo(addr string) {
+	if n.rig.config.MovingSource {
+		n.begin("move source", n.source(addr))
+		return
+	}
+
+	host, _, _ := net.SplitHostPort(addr)
+	n.begin("move name", host)
 }
 
 func useOwnDisk(r *rig) {

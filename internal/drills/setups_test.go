@@ -27,6 +27,7 @@ type setup struct {
 	events   string
 	taught   bool // the manual teaches it for production, so it also gets all that are not special
 	balancer bool // logins pass through haproxy
+	connects bool // ha.Connect or hapgx.Open opens the background pool; see node.connects
 
 	twoPools, listener, replica, tcp, redis bool
 	poolers                                 int
@@ -35,9 +36,9 @@ type setup struct {
 const peaks = " busy-logins busy-jobs waking-jobs busy-database publish-flood"
 
 var setups = []setup{
-	{name: "pgx", server: "postgres", driver: "pgx", twoPools: true, taught: true, events: peaks},
-	{name: "pq", server: "postgres", driver: "postgres", twoPools: true, taught: true, events: peaks},
-	{name: "mysql", server: "mysql", driver: "mysql", twoPools: true, taught: true, events: peaks},
+	{name: "pgx", server: "postgres", driver: "pgx", twoPools: true, connects: true, taught: true, events: peaks},
+	{name: "pq", server: "postgres", driver: "postgres", twoPools: true, connects: true, taught: true, events: peaks},
+	{name: "mysql", server: "mysql", driver: "mysql", twoPools: true, connects: true, taught: true, events: peaks},
 	{name: "router-pgx", server: "postgres", driver: "pgx", pool: "router", twoPools: true, taught: true},
 	{name: "router-pq", server: "postgres", driver: "postgres", pool: "router", twoPools: true, listener: true, taught: true},
 	{
@@ -59,6 +60,10 @@ var setups = []setup{
 	{
 		name: "pgxpool", server: "postgres", driver: "pgx", pool: "pgxpool",
 		events: "short-lifetime killed-sessions silence full-pool+stall-4s",
+	},
+	{
+		name: "hapgx", server: "postgres", driver: "pgx", pool: "pgxpool", twoPools: true, connects: true,
+		events: "killed-sessions silence demotion lost-host kill deploy",
 	},
 	{
 		name: "pgbouncer", server: "postgres", driver: "postgres", poolers: 1,

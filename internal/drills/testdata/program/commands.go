@@ -48,6 +48,7 @@ var works = map[string]func(*program, context.Context, run) error{
 	"drain":            (*program).drain,
 	"set reminders":    (*program).setReminders,
 	"move source":      (*program).moveSource,
+	"move name":        (*program).moveName,
 	"lose service":     (*program).loseService,
 	"use pool":         (*program).usePool,
 	"batch":            (*program).enqueueBatch,

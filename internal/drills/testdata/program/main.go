@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"log"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -37,6 +38,7 @@ type config struct {
 	BackgroundDSN                         string
 	Replicas                              []string
 	Pooler, Listener, MovingSource        bool
+	MovingName, Connects                  bool
 	BusyConns                             int64
 	MaxConns, BackgroundConns             int
 	Epoch                                 time.Time
@@ -57,6 +59,7 @@ type program struct {
 	backgroundStats func() sql.DBStats     // nil with one pool
 	borrowed        atomic.Int64           // see borrow
 	source          atomic.Pointer[string] // see connector
+	host            atomic.Pointer[net.IP] // see resolveName
 
 	elector         *election.Elector
 	mutex, ownMutex *election.Mutex
@@ -99,6 +102,9 @@ func main() {
 	p.logs = console.NewLogs(logRecorder{slog.NewTextHandler(os.Stderr, nil), p}, nil)
 	slog.SetDefault(slog.New(p.logs))
 	commands := readCommands()
+	if p.MovingName {
+		p.resolveName()
+	}
 
 	opts := &ha.Options{ClusterAddr: p.ClusterAddr, Cluster: func(c *cluster.Config) { c.NodeName = p.Name }}
 	for _, set := range options {
@@ -129,6 +135,9 @@ func main() {
 	}
 	check(p.app.Serve(ctx, server))
 	p.recordLeftovers()
+	if p.Connects {
+		check(p.app.Close())
+	}
 }
 
 func (p *program) isWeb() bool { return p.Addr != "" }

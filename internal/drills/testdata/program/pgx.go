@@ -11,13 +11,19 @@ import (
 
 func init() { pools["pgxpool"] = (*program).openPgxpool }
 
-func (p *program) openPgxpool(ctx context.Context, source string, size int) *sql.DB {
+func (p *program) openPgxpool(ctx context.Context, source string, size int) (*sql.DB, poolStats) {
+	pool := must(pgxpool.NewWithConfig(ctx, p.pgxpoolConfig(source, size)))
+	return stdlib.OpenDBFromPool(pool), pgxpoolStats(pool)
+}
+
+func (p *program) pgxpoolConfig(source string, size int) *pgxpool.Config {
 	cfg := must(pgxpool.ParseConfig(source))
 	cfg.MaxConns = int32(size)
 	cfg.MaxConnLifetime = cmp.Or(p.Lifetime, cfg.MaxConnLifetime)
-	pool := must(pgxpool.NewWithConfig(ctx, cfg))
+	return cfg
+}
 
-	// The handle's own count would include the calls that wait for the pgxpool.
-	p.stats = func() sql.DBStats { return sql.DBStats{InUse: int(pool.Stat().AcquiredConns())} }
-	return stdlib.OpenDBFromPool(pool)
+// pgxpoolStats describes a pool's connections. Its handle would count waiting calls too.
+func pgxpoolStats(pool *pgxpool.Pool) poolStats {
+	return func() sql.DBStats { return sql.DBStats{InUse: int(pool.Stat().AcquiredConns())} }
 }

@@ -15,11 +15,24 @@ import (
 
 var clusterName = "drills"
 
+// A poolStats describes the connections of a pool.
+type poolStats = func() sql.DBStats
+
 // pools has a function for each kind of pool but the router.
-var pools = map[string]func(p *program, ctx context.Context, source string, size int) *sql.DB{"": (*program).openPlain}
+var pools = map[string]func(p *program, ctx context.Context, source string, size int) (*sql.DB, poolStats){
+	"": (*program).openPlain,
+}
+
+// connects has a function for each kind of pool beside which the library can open the background pool.
+var connects = map[string]func(*program, context.Context, *ha.Options){}
 
 // open opens the application's pool and the App.
 func (p *program) open(ctx context.Context, opts *ha.Options) {
+	if p.Connects {
+		connects[p.Pool](p, ctx, opts)
+		return
+	}
+
 	if p.Pool == "router" {
 		router := p.openRouter(ctx, p.DSN, p.MaxConns, p.Replicas)
 		p.router = router
@@ -30,27 +43,24 @@ func (p *program) open(ctx context.Context, opts *ha.Options) {
 		return
 	}
 
-	p.pool = pools[p.Pool](p, ctx, p.DSN, p.MaxConns)
+	p.pool, p.stats = pools[p.Pool](p, ctx, p.DSN, p.MaxConns)
 	p.db = p.pool
-	if p.stats == nil {
-		p.stats = p.pool.Stats
-	}
 	p.app = must(ha.Open(ctx, p.pool, clusterName, opts))
 }
 
-func (p *program) openPlain(_ context.Context, source string, size int) *sql.DB {
+func (p *program) openPlain(_ context.Context, source string, size int) (*sql.DB, poolStats) {
 	if p.MovingSource {
 		return p.limit(sql.OpenDB(p.connector()), size)
 	}
 	return p.limit(must(sql.Open(p.Driver, source)), size)
 }
 
-func (p *program) limit(pool *sql.DB, size int) *sql.DB {
+func (p *program) limit(pool *sql.DB, size int) (*sql.DB, poolStats) {
 	pool.SetMaxOpenConns(size)
 	pool.SetMaxIdleConns(size)
 	pool.SetConnMaxLifetime(p.Lifetime)
 	pool.SetConnMaxIdleTime(p.IdleTime)
-	return pool
+	return pool, pool.Stats
 }
 
 func (p *program) openRouter(ctx context.Context, source string, size int, replicas []string) *dbrouter.Router {
@@ -65,7 +75,7 @@ func (p *program) openRouter(ctx context.Context, source string, size int, repli
 }
 
 // masterStats describes a router's connections. Its handles would count waiting calls too.
-func masterStats(router *dbrouter.Router) func() sql.DBStats {
+func masterStats(router *dbrouter.Router) poolStats {
 	return func() sql.DBStats { return router.Stats().Sources[0].Pool }
 }
 

@@ -14,6 +14,6 @@ import (
 func init() { pools["traced"] = (*program).openTraced }
 
 // openTraced wraps the driver. No exporter is set, so the spans go nowhere.
-func (p *program) openTraced(_ context.Context, _ string, size int) *sql.DB {
+func (p *program) openTraced(_ context.Context, _ string, size int) (*sql.DB, poolStats) {
 	return p.limit(otelsql.OpenDB(p.connector()), size)
 }

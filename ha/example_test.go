@@ -2,7 +2,6 @@ package ha_test
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"log"
 	"net/http"
@@ -20,16 +19,13 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	pool, err := sql.Open("sqlite", dir+"/app.db?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)")
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer pool.Close()
 
-	app, err := ha.Open(ctx, pool, "notify", nil)
+	app, err := ha.Connect(ctx, "sqlite", dir+"/app.db", "notify", nil)
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer app.Close()
+
 	app.Every("report", time.Second, func(context.Context) error {
 		stop() // as SIGTERM would
 		return nil

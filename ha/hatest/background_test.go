@@ -3,6 +3,7 @@ package hatest_test
 import (
 	"context"
 	"net/http"
+	"path/filepath"
 	"testing"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
@@ -26,5 +27,19 @@ func TestBackgroundPoolCrashesWithItsNode(t *testing.T) {
 	_, err := connbudget.BackgroundOf(crashing).Exec("SELECT 1")
 	require.Error(t, err)
 	_, err = connbudget.BackgroundOf(surviving).Exec("SELECT 1")
+	require.NoError(t, err)
+}
+
+func TestNodesTakeTheArgumentsOfConnect(t *testing.T) {
+	t.Parallel()
+	setUp := func(ctx context.Context, app *ha.App) (http.Handler, error) {
+		_, err := app.DB().ExecContext(ctx, `CREATE TABLE IF NOT EXISTS notes (body text)`)
+		return http.NotFoundHandler(), err
+	}
+	file := filepath.Join(lab.Dir(t), "app.db")
+	c := hatest.Start(t, 2, setUp, &hatest.Options{DriverName: "sqlite", DataSource: file, BackgroundPool: true})
+
+	c.Nodes[0].Crash()
+	_, err := c.Nodes[1].App().DB().Exec(`INSERT INTO notes VALUES ('first')`)
 	require.NoError(t, err)
 }

@@ -1,8 +1,8 @@
 // Package pqlisten gives the links between nodes a connection of their own for PostgreSQL's
 // notifications, so that they need not poll for each message.
 //
-//	listener, err := pqlisten.New("postgres://app@db.internal/app")
-//	app, err := ha.Open(ctx, pool, "notes", &ha.Options{Listener: listener})
+//	listener, err := pqlisten.New(dataSource)
+//	app, err := ha.Connect(ctx, "postgres", dataSource, "notes", &ha.Options{Listener: listener})
 //
 // Use it if the pool's driver is lib/pq, or if the pool connects through a pooler such as PgBouncer.
 // A pool of pgx that connects directly needs none. Without package ha, set cluster.SQLLinks.Listener.

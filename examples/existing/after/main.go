@@ -4,7 +4,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"log"
 	"net/http"
 	"os"
@@ -25,9 +24,7 @@ CREATE TABLE IF NOT EXISTS reports (at timestamptz NOT NULL, messages bigint NOT
 func main() {
 	ctx := context.Background()
 	interval := must(time.ParseDuration(cmp.Or(os.Getenv("REPORT_INTERVAL"), "1m")))
-	s := &server{db: must(sql.Open("pgx", os.Getenv("DB"))), password: os.Getenv("PASSWORD")}
-	s.db.SetMaxOpenConns(10)
-	s.db.SetMaxIdleConns(10)
+	s := &server{password: os.Getenv("PASSWORD")}
 	if s.password == "" {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}
@@ -35,15 +32,12 @@ func main() {
 		Addr: cmp.Or(os.Getenv("ADDR"), "localhost:8080"), Handler: s.routes(), ReadHeaderTimeout: 5 * time.Second,
 	}
 
-	// Heartbeats and polls get a pool of their own, which the handlers cannot fill.
-	background := must(sql.Open("pgx", os.Getenv("DB")))
-	background.SetMaxOpenConns(8)
-	background.SetMaxIdleConns(8)
-
 	// Both settings are optional. Without an address, the nodes talk through the database.
 	opts := &ha.Options{ClusterAddr: os.Getenv("CLUSTER_ADDR"), ClusterKey: os.Getenv("CLUSTER_KEY")}
-	opts.BackgroundDB = background
-	app := must(ha.Open(ctx, s.db, "notify", opts))
+	app := must(ha.Connect(ctx, "pgx", os.Getenv("DB"), "notify", opts))
+	defer app.Close()
+
+	s.db = app.DB().DB
 	check(app.Migrate(ctx, func(ctx context.Context) error {
 		_, err := s.db.ExecContext(ctx, schema)
 		return err

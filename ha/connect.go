@@ -109,7 +109,3 @@ func closePools(pool, background *sql.DB) error {
 	}
 	return errors.Join(pool.Close(), background.Close())
 }
-
-func init() {
-	serving.OwnPools = func(app any, closePools func() error) { app.(*App).closePools = closePools }
-}

@@ -1,0 +1,106 @@
+package ha
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/serving"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout/outbox"
+)
+
+func init() {
+	serving.OwnPools = func(app any, closePools func() error) { app.(*App).closePools = closePools }
+}
+
+// Close closes the pools that [Connect] or package hapgx has opened, so defer it. While Serve or Run is
+// in progress, Close returns at once, and the pools are closed when that call ends. A pool that was
+// passed to Open stays open. Close may be called more than once.
+//
+// Close also releases an App that will not be served, as in a command that only migrates or enqueues.
+// After a successful [App.Migrate], it first creates the tables of the parts that were asked for since.
+// Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
+func (a *App) Close() error {
+	a.mu.Lock()
+	a.closed = true
+	migrated := a.migrated
+	neverRan := !a.started
+	if neverRan {
+		a.started = true
+		a.inUse = true
+	}
+	a.mu.Unlock()
+
+	if !neverRan {
+		return a.closePoolsIfDue()
+	}
+	err := a.closeParts(migrated)
+	return errors.Join(err, a.endUse())
+}
+
+// endUse records that the parts no longer need the pools.
+func (a *App) endUse() error {
+	a.mu.Lock()
+	a.inUse = false
+	a.mu.Unlock()
+	return a.closePoolsIfDue()
+}
+
+// closePoolsIfDue closes the App's own pools if Close has been called and no part needs them. A
+// shutdown uses the database, for example to record the results of jobs.
+func (a *App) closePoolsIfDue() error {
+	a.mu.Lock()
+	due := a.closed && !a.inUse
+	a.mu.Unlock()
+	if !due || a.closePools == nil {
+		return nil
+	}
+
+	if err := a.closePools(); err != nil {
+		return fmt.Errorf("ha: Close: %w", err)
+	}
+	return nil
+}
+
+// closeParts ends the parts of an App that has never run.
+func (a *App) closeParts(migrated bool) error {
+	var errs []error
+	if migrated {
+		if err := a.createTables(context.Background()); err != nil {
+			errs = append(errs, fmt.Errorf("ha: Close: %w", err))
+		}
+	}
+	errs = append(errs, a.release())
+
+	for _, part := range a.created {
+		if inv, ok := part.(*cache.Invalidator); ok && inv.Stats().Sent > 0 {
+			errs = append(errs, fmt.Errorf("ha: Close: the invalidations of cache %q have reached no other "+
+				"node: enqueue a job that makes them", inv.Stats().Name))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// release stops the parts that may work in the background without having been run.
+func (a *App) release() error {
+	// After Run, a job that ignores its context may still be there.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+
+	var errs []error
+	if runner, ok := a.created["Jobs"].(*jobs.Runner); ok {
+		errs = append(errs, runner.Shutdown(ctx))
+	}
+	if box, ok := a.created["Outbox"].(*outbox.Outbox); ok {
+		errs = append(errs, box.Shutdown(ctx))
+	}
+	if store, ok := a.created["Files"].(*filestore.Store); ok && store != a.borrowed {
+		errs = append(errs, store.Close())
+	}
+	errs = append(errs, a.node.Shutdown(ctx)) // deferred invalidations wait for it
+	return errors.Join(errs...)
+}

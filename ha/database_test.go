@@ -122,7 +122,6 @@ type receipt struct{}
 
 func (receipt) Kind() string { return "receipt" }
 
-// This is the recipe of docs/existing-apps.md.
 func TestPgxTransaction(t *testing.T) {
 	_, dsn := lab.Database(t)
 	ctx := timing.Context(t)

@@ -26,7 +26,7 @@
 // and that the App knows: the database, the node and the logger. Later calls with nil return the
 // same part. A later call with a Config is an error, because the Config could have no effect.
 //
-// [App.Forwarder] and [App.Invalidator] create one part for each name.
+// [App.Forwarder], [App.Invalidator] and [Cache] create one part for each name.
 //
 // # Guarantees
 //

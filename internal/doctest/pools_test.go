@@ -21,7 +21,7 @@ var (
 	opensPool = regexp.MustCompile(
 		`(?:sqlx?\.(?:Must)?(?:Open|Connect)\w*\(|pgxpool\.(?:New|ParseConfig)\(|dbrouter\.Config\{)\s*.*`)
 	needsNoLimit = regexp.MustCompile(`"sqlite3?"|router\.DB\(\)`)
-	poolLimit    = regexp.MustCompile(`(?i)Max(?:Open)?Conns(?:, value)?[":=( ]+(\d+)`)
+	poolLimit    = regexp.MustCompile(`(?i)(?:Max(?:Open)?Conns|pool_max_conns)(?:, value)?[":=( ]+(\d+)`)
 )
 
 // Readers copy this code, and a pool without a limit can take all connections of their server.

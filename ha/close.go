@@ -23,6 +23,7 @@ func init() {
 //
 // Close also releases an App that will not be served, as in a command that only migrates or enqueues.
 // After a successful [App.Migrate], it first creates the tables of the parts that were asked for since.
+// With pools of its own, it gives that up if the database does not respond within 10 s.
 // Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
 func (a *App) Close() error {
 	a.mu.Lock()
@@ -70,7 +71,7 @@ func (a *App) closePoolsIfDue() error {
 func (a *App) closeParts(migrated bool) error {
 	var errs []error
 	if migrated {
-		if err := a.createTables(context.Background()); err != nil {
+		if err := a.createLastTables(); err != nil {
 			errs = append(errs, fmt.Errorf("ha: Close: %w", err))
 		}
 	}
@@ -83,6 +84,25 @@ func (a *App) closeParts(migrated bool) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// createLastTables creates the tables of the parts that were asked for after Migrate. An upgrade of a
+// large table may take any time, so the work has no deadline.
+func (a *App) createLastTables() error {
+	a.mu.Lock()
+	pending := a.tablesDone < len(a.tables)
+	a.mu.Unlock()
+
+	// A program defers Close to close the App's pools, also after a start that failed because the
+	// database had gone silent. It must then be able to exit.
+	if pending && a.closePools != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)
+		defer cancel()
+		if err := a.db.Check(ctx); err != nil {
+			return fmt.Errorf("the tables of the parts that followed Migrate were not created: %w", err)
+		}
+	}
+	return a.createTables(context.Background())
 }
 
 // release stops the parts that may work in the background without having been run.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/serving"
 )
@@ -40,11 +41,14 @@ const (
 //	"sqlite3"   github.com/mattn/go-sqlite3      the same
 //
 // Connect adds a connect timeout of 5 s, unless the data source or PGCONNECT_TIMEOUT has one, or the
-// settings come from a PostgreSQL service file or pgx's RegisterConnConfig. On SQLite it opens a single
-// pool of 16 connections, with a busy timeout of 10 s, a write-ahead log and immediate transactions,
-// unless the data source says otherwise.
+// settings come from a PostgreSQL service file or pgx's RegisterConnConfig. MySQL's driver applies it
+// only to the dial, so there only ctx ends a login to which the server does not respond.
 //
-// To change the program's limit, call both SetMaxOpenConns and SetMaxIdleConns on App.DB.
+// On SQLite, Connect opens a single pool of 16 connections, with a busy timeout of 10 s, a write-ahead
+// log and immediate transactions, unless the data source says otherwise. It waits up to 10 s for
+// another process that is creating the file.
+//
+// To change the program's limit, call both SetMaxOpenConns and SetMaxIdleConns on App.DB before Serve.
 // opts.BackgroundDB must be nil. For a router, a wrapped driver or other pools of your own, use Open.
 // For a pgxpool, use package hapgx.
 func Connect(ctx context.Context, driverName, dataSource, name string, opts *Options) (*App, error) {
@@ -76,14 +80,27 @@ func connect(ctx context.Context, driverName, dataSource, name string, o Options
 
 	o.BackgroundDB = background
 	if a.source.dialect == dialect.SQLite {
-		// SQLite ignores the busy timeout when two processes switch a new file to a write-ahead log.
-		o.WaitForDatabase = max(o.WaitForDatabase, sqliteWait)
+		awaitSQLiteFile(ctx, pool)
 	}
 	if err := a.open(ctx, pool, name, o); err != nil {
 		_ = a.closePools() // The first error is the cause.
 		return nil, err
 	}
 	return a, nil
+}
+
+// awaitSQLiteFile opens a connection, and tries again while another process has locked the file. SQLite
+// ignores the busy timeout when two processes switch a new file to a write-ahead log. Any error that
+// remains recurs at the next use of pool.
+func awaitSQLiteFile(ctx context.Context, pool *sql.DB) {
+	ctx, cancel := context.WithTimeout(ctx, sqliteWait)
+	defer cancel()
+
+	for try := 0; dialect.SQLite.Busy(pool.PingContext(ctx)); try++ {
+		if backoff.Sleep(ctx, backoff.Delay(try, time.Millisecond, 100*time.Millisecond)) != nil {
+			return
+		}
+	}
 }
 
 // openPools returns the application's pool and the background pool, which is nil on SQLite.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/pqlisten"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
@@ -151,30 +152,53 @@ func TestConnectSetsUpSQLite(t *testing.T) {
 	timeout, journal = settings(connect(t, "sqlite", sqliteFile(t)+"?_pragma=busy_timeout(70)&_pragma=journal_mode(delete)", nil))
 	require.Equal(t, 70, timeout)
 	require.Equal(t, "delete", journal)
+
+	timeout, journal = settings(connect(t, "sqlite", sqliteFile(t)+"?_busy_timeout=80&_journal_mode=WAL", nil))
+	require.Equal(t, 80, timeout)
+	require.Equal(t, "wal", journal)
 }
 
 // A write in the old journal mode makes the switch to a write-ahead log fail at once, as another
 // process does that makes the same switch.
 func TestConnectWaitsForAProcessThatCreatesTheSQLiteFile(t *testing.T) {
-	t.Parallel()
-	ctx := timing.Context(t)
+	for hold, succeeds := range map[time.Duration]bool{9 * time.Second: true, 11 * time.Second: false} {
+		file := sqliteFile(t)
+		bubble.Test(t, func(t *testing.T) {
+			other := must(newPool(t, "sqlite", file+"?_txlock=immediate").Begin())
+			must(other.Exec("CREATE TABLE notes (body text)"))
+			var committing sync.WaitGroup
+			defer committing.Wait()
+			committing.Go(func() {
+				time.Sleep(hold)
+				must(0, other.Commit())
+			})
+
+			app, err := ha.Connect(t.Context(), "sqlite", file, "test", nil)
+			if !succeeds {
+				require.ErrorContains(t, err, "database is locked")
+				return
+			}
+			require.NoError(t, err)
+			require.NoError(t, app.Close())
+		})
+	}
+}
+
+func TestConnectDoesNotWaitForABadSQLiteOption(t *testing.T) {
 	file := sqliteFile(t)
-	other := must(newPool(t, "sqlite", file+"?_txlock=immediate&_pragma=busy_timeout(60000)").BeginTx(ctx, nil))
-	must(other.Exec("CREATE TABLE notes (body text)"))
+	bubble.Test(t, func(t *testing.T) {
+		began := time.Now()
+		_, err := ha.Connect(t.Context(), "sqlite", file+"?_txlock=bad", "test", nil)
+		require.ErrorContains(t, err, "_txlock")
+		require.Zero(t, time.Since(began))
+	})
+}
 
-	var log logBuffer
-	result := make(chan error, 1)
-	go func() {
-		app, err := ha.Connect(ctx, "sqlite", file, "test", &ha.Options{Logger: logTo(&log)})
-		if err == nil {
-			err = app.Close()
-		}
-		result <- err
-	}()
-
-	timing.Eventually(t, func() bool { return len(result) > 0 || strings.Contains(log.String(), "waiting") })
-	require.NoError(t, other.Commit())
-	require.NoError(t, <-result)
+func TestConnectRefersAPgxpoolToHapgx(t *testing.T) {
+	t.Parallel()
+	_, dsn := lab.Database(t)
+	_, err := ha.Connect(timing.Context(t), "pgx", dsn+" pool_max_conns=10", "test", nil)
+	require.ErrorContains(t, err, "hapgx")
 }
 
 func TestConnectExplainsBadInputWithoutThePassword(t *testing.T) {
@@ -187,7 +211,7 @@ func TestConnectExplainsBadInputWithoutThePassword(t *testing.T) {
 		{"sqlite3", "app.db", `import _ "github.com/mattn/go-sqlite3"`},
 		{"sqlite", "", "pass the name of a file"},
 		{"sqlite", ":memory:", "use a file"},
-		{"sqlite", filepath.Join(lab.Dir(t), "missing", "app.db"), "missing"},
+		{"sqlite", filepath.Join(lab.Dir(t), "missing", "app.db"), "check that its folder exists"},
 		{"sqlite", "postgres://app:" + password + "@db/app", "is a URL of a server"},
 		{"mysql", "", "the data source is empty"},
 		{"mysql", "mysql://app:" + password + "@db/app", "the MySQL driver wants"},
@@ -270,6 +294,38 @@ func TestCloseClosesThePoolsOfConnect(t *testing.T) {
 		require.NoError(t, open(t, admin, nil).Close())
 		require.NoError(t, admin.Ping())
 	})
+}
+
+// A start that fails because the database has gone silent ends with a deferred Close.
+func TestCloseCreatesLaterTablesUnlessTheDatabaseIsSilent(t *testing.T) {
+	t.Parallel()
+	server := lab.Postgres(t, 0)
+	proxy := must(faultnet.ListenProxy(server.Addr(0)))
+	defer proxy.Close()
+
+	var apps []*ha.App
+	for _, driver := range []string{"pgx", "postgres"} {
+		app := connect(t, driver, strings.Replace(server.URL(0), server.Addr(0), proxy.Addr(), 1), nil)
+		require.NoError(t, app.Migrate(timing.Context(t), nothing))
+		must(app.Jobs(nil))
+		apps = append(apps, app)
+	}
+
+	proxy.Silence()
+	results := make(chan error, len(apps))
+	for _, app := range apps {
+		go func() { results <- app.Close() }()
+	}
+	timing.Eventually(t, func() bool { return len(results) == len(apps) }, "Close returns")
+	for range apps {
+		require.ErrorContains(t, <-results, "were not created")
+	}
+
+	app := connect(t, "pgx", server.URL(0), nil)
+	require.NoError(t, app.Migrate(timing.Context(t), nothing))
+	must(app.Jobs(nil))
+	require.NoError(t, app.Close())
+	must(newPool(t, "pgx", server.URL(0)).Exec("SELECT FROM nines_jobs"))
 }
 
 func TestConnectTakesTheOptionsOfOpen(t *testing.T) {

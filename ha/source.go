@@ -107,7 +107,21 @@ func (s *source) explain(err error) error {
 	if s.given == "" {
 		name = "the data source is empty, so the PG* variables and the driver's defaults apply"
 	}
-	return &sourceError{name + ": " + datasource.Explain(s.dialect, s.complete, err), err}
+	return &sourceError{name + ": " + datasource.Explain(s.dialect, s.complete, err) + s.remedy(err), err}
+}
+
+// sqliteCantOpen is the code of SQLITE_CANTOPEN.
+const sqliteCantOpen = 14
+
+// remedy returns advice to append to an error whose own text misleads, or "".
+func (s *source) remedy(err error) string {
+	switch {
+	case s.dialect == dialect.SQLite && s.dialect.HasCode(err, sqliteCantOpen):
+		return ": check that its folder exists and is writable" // The driver may say "out of memory".
+	case s.dialect == dialect.Postgres && strings.Contains(err.Error(), `"pool_`):
+		return ": that option belongs to a pgxpool, so leave it out or use package hapgx"
+	}
+	return ""
 }
 
 // A sourceError replaces the text of a driver's error, which may quote a password.

@@ -42,8 +42,10 @@ func run(addr, dsn string) error {
 	if err != nil {
 		return err
 	}
-	cfg.MaxConns = 10
-	cfg.ConnConfig.ConnectTimeout = 5 * time.Second // Dials to a lost host must not keep the pool full.
+	cfg.MaxConns = 10 // This replaces pool_max_conns.
+	if cfg.ConnConfig.ConnectTimeout == 0 {
+		cfg.ConnConfig.ConnectTimeout = 5 * time.Second // Dials to a lost host must not keep the pool full.
+	}
 
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {

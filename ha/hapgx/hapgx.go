@@ -36,7 +36,8 @@ const closeTimeout = time.Second
 // has none.
 //
 // [ha.App.DB] is a database/sql handle of pool. [ha.App.Close] closes that handle and the second pool,
-// and waits for at most a second. Close pool yourself after that.
+// and waits for at most a second for their connections. Close pool yourself after that. If the server
+// is silent, pgx takes up to 15 s for that call.
 func Open(ctx context.Context, pool *pgxpool.Pool, name string, opts *ha.Options) (*ha.App, error) {
 	o := *cmp.Or(opts, new(ha.Options))
 	if pool == nil {

@@ -1,6 +1,7 @@
 package datasource
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"os"
@@ -62,21 +63,27 @@ func mysqlWithTimeout(dsn, option string) string {
 // when it begins. The driver "sqlite3" is github.com/mattn/go-sqlite3, and any other has the options
 // of modernc.org/sqlite.
 func WithSQLiteDefaults(driverName, dsn string) string {
-	busyTimeout := "_pragma=busy_timeout(10000)"
-	journal := "_pragma=journal_mode(wal)"
-	if driverName == "sqlite3" {
-		busyTimeout = "_busy_timeout=10000"
-		journal = "_journal_mode=WAL"
-	}
-
-	if !HasBusyTimeout(dsn) {
-		dsn = withOption(dsn, busyTimeout)
-	}
-	if !hasOption(dsn, "_journal_mode", "_journal") && !hasPragma(dsn, "journal_mode") {
-		dsn = withOption(dsn, journal)
-	}
+	dsn = withPragma(driverName, dsn, "busy_timeout", "_timeout", "10000")
+	dsn = withPragma(driverName, dsn, "journal_mode", "_journal", "wal")
 	if !hasOption(dsn, "_txlock") {
 		dsn = withOption(dsn, "_txlock=immediate")
+	}
+	return dsn
+}
+
+// withPragma makes dsn set a pragma, to fallback unless dsn has a value for it. The driver "sqlite3"
+// reads that from the option "_"+name, or from alias.
+func withPragma(driverName, dsn, name, alias, fallback string) string {
+	options := queryOf(dsn)
+	own := cmp.Or(options.Get(alias), options.Get("_"+name))
+	switch {
+	case hasPragma(dsn, name):
+		return dsn
+	case driverName != "sqlite3":
+		// Older versions of modernc.org/sqlite ignore the other driver's options.
+		return withOption(dsn, "_pragma="+name+"("+url.QueryEscape(cmp.Or(own, fallback))+")")
+	case own == "":
+		return withOption(dsn, "_"+name+"="+fallback)
 	}
 	return dsn
 }

@@ -102,17 +102,18 @@ func FuzzWithConnectTimeout(f *testing.F) {
 func TestSQLiteDefaultsFillOnlyWhatIsMissing(t *testing.T) {
 	const all = "?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_txlock=immediate"
 	for dsn, added := range map[string]string{
-		"app.db":                         all,
-		"file:busy_timeout_journal.db":   all,
-		"app.db?_pragma=foreign_keys(1)": "&" + all[1:],
-		"app.db?_txlock=deferred":        "&_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)",
+		"app.db":                                 all,
+		"file:busy_timeout_journal.db":           all,
+		"app.db?_pragma=foreign_keys(1)":         "&" + all[1:],
+		"app.db?_timeout=7&_journal_mode=DELETE": "&_pragma=busy_timeout(7)&_pragma=journal_mode(DELETE)&_txlock=immediate",
+		"app.db?_txlock=deferred":                "&_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)",
 		"app.db?_pragma=BUSY_TIMEOUT%3D1&_pragma=journal_mode(delete)": "&_txlock=immediate",
 	} {
 		require.Equal(t, dsn+added, datasource.WithSQLiteDefaults("sqlite", dsn))
 	}
 
 	for dsn, added := range map[string]string{
-		"app.db":                            "?_busy_timeout=10000&_journal_mode=WAL&_txlock=immediate",
+		"app.db":                            "?_busy_timeout=10000&_journal_mode=wal&_txlock=immediate",
 		"app.db?_timeout=1&_journal=DELETE": "&_txlock=immediate",
 	} {
 		require.Equal(t, dsn+added, datasource.WithSQLiteDefaults("sqlite3", dsn))

@@ -190,14 +190,19 @@ func (in *inLane) isIdle() bool {
 
 const consumeStep = 16 << 10
 
-// consume records n more handled bytes. It requests an ACK once that would raise the peer's credit
-// by a quarter of the window.
+// consume records n more handled bytes, and requests an ACK if that makes credit due.
 func (p *peer) consume(lane Lane, n uint64) {
-	in := &p.in[lane]
-	limit := in.consumed.Add(n) + uint64(p.m.cfg.Window)
-	if limit-in.granted.Load() >= uint64(p.m.cfg.Window)/4 {
+	p.in[lane].consumed.Add(n)
+	if p.creditIsDue(lane) {
 		p.requestAck()
 	}
+}
+
+// creditIsDue reports whether an ACK would raise the peer's credit by a quarter of the window.
+func (p *peer) creditIsDue(lane Lane) bool {
+	in := &p.in[lane]
+	window := uint64(p.m.cfg.Window)
+	return in.consumed.Load()+window >= in.granted.Load()+window/4
 }
 
 // reassembler joins the fragments of a large payload. Its state survives reconnections.

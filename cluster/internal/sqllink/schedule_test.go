@@ -154,13 +154,24 @@ func TestWritesAreUrgentUntilTheLastHurryHasReturned(t *testing.T) {
 		s := newSender(t)
 		require.NoError(t, s.e.Hurry(func() error {
 			require.ErrorIs(t, s.e.Hurry(func() error { return io.EOF }), io.EOF)
-			time.Sleep(2 * hurryWindow)
 			return s.write()
 		}))
 		require.True(t, s.stream.c.urgent)
 
 		s.insert(0)
 		require.NoError(t, s.write())
+		require.False(t, s.stream.c.urgent)
+	})
+}
+
+// A write can wait for the byte budget for seconds, while other links send their heartbeats.
+func TestBlockedHurryMakesWritesUrgentOnlyBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSender(t)
+		require.NoError(t, s.e.Hurry(func() error {
+			time.Sleep(hurryWindow)
+			return s.write()
+		}))
 		require.False(t, s.stream.c.urgent)
 	})
 }

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/wsfanout"
 )
 
@@ -102,6 +104,26 @@ func TestAcknowledgementAfterTheLastPayloadGoesWithAHeartbeat(t *testing.T) {
 
 		time.Sleep(heartbeatInterval + 5*time.Millisecond)
 		require.Zero(g.t, b.retained())
+	})
+}
+
+// A compressed message has small rows, but its sender waits for acknowledgements like any other. This
+// one is four times the link's window.
+func TestLargeCompressedMessageWaitsForNoHeartbeat(t *testing.T) {
+	t.Parallel()
+	simulateNotified(t, func(g *group) {
+		const heartbeatInterval = 250 * time.Millisecond
+		compress := func(c *cluster.Config) { c.Compress = true }
+		a, b := g.add("a", compress), g.add("b", compress)
+		b.Handle("discard", func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+		g.start()
+		g.slowDown(statementTime)
+		time.Sleep(2 * time.Second)
+
+		began := time.Now()
+		_, err := a.Request(g.t.Context(), b.ID(), "discard", make([]byte, 16<<20))
+		require.NoError(g.t, err)
+		require.Less(g.t, time.Since(began), heartbeatInterval)
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-const fiveSeconds = 5 * time.Second
+const connectTimeout = 5 * time.Second
 
 func clearTimeoutVariables(t interface{ Setenv(key, value string) }) {
 	t.Setenv("PGCONNECT_TIMEOUT", "")
@@ -53,7 +53,7 @@ func TestConnectTimeoutIsAddedUnlessTheProgramHasOne(t *testing.T) {
 			if want == unchanged {
 				want = dsn
 			}
-			require.Equal(t, want, datasource.WithConnectTimeout(d, dsn, fiveSeconds))
+			require.Equal(t, want, datasource.WithConnectTimeout(d, dsn, connectTimeout))
 		}
 	}
 }
@@ -63,9 +63,9 @@ func TestConnectTimeoutOfTheEnvironmentWins(t *testing.T) {
 		clearTimeoutVariables(t)
 		t.Setenv(variable, "30")
 		for _, dsn := range []string{"", "host=db", "postgres://db/app"} {
-			require.Equal(t, dsn, datasource.WithConnectTimeout(dialect.Postgres, dsn, fiveSeconds))
+			require.Equal(t, dsn, datasource.WithConnectTimeout(dialect.Postgres, dsn, connectTimeout))
 		}
-		require.Equal(t, "/app?timeout=5s", datasource.WithConnectTimeout(dialect.MySQL, "/app", fiveSeconds))
+		require.Equal(t, "/app?timeout=5s", datasource.WithConnectTimeout(dialect.MySQL, "/app", connectTimeout))
 	}
 }
 
@@ -85,17 +85,17 @@ func FuzzWithConnectTimeout(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			after, err := pgconn.ParseConfig(datasource.WithConnectTimeout(dialect.Postgres, dsn, fiveSeconds))
+			after, err := pgconn.ParseConfig(datasource.WithConnectTimeout(dialect.Postgres, dsn, connectTimeout))
 			require.NoError(t, err)
 			require.Equal(t, before.Password, after.Password)
-			require.Equal(t, fiveSeconds, after.ConnectTimeout, "%q", dsn)
+			require.Equal(t, connectTimeout, after.ConnectTimeout, "%q", dsn)
 		}
 
 		dsn := "app:" + password + "@tcp(db:3306)/app"
-		after, err := mysql.ParseDSN(datasource.WithConnectTimeout(dialect.MySQL, dsn, fiveSeconds))
+		after, err := mysql.ParseDSN(datasource.WithConnectTimeout(dialect.MySQL, dsn, connectTimeout))
 		require.NoError(t, err)
 		require.Equal(t, password, after.Passwd)
-		require.Equal(t, fiveSeconds, after.Timeout)
+		require.Equal(t, connectTimeout, after.Timeout)
 	})
 }
 

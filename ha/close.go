@@ -22,9 +22,9 @@ func init() {
 // passed to Open stays open. Close may be called more than once.
 //
 // Close also releases an App that will not be served, as in a command that only migrates or enqueues.
-// After a successful [App.Migrate], it first creates the tables of the parts that were asked for since.
-// With pools of its own, it gives that up if the database does not respond within 10 s.
 // Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
+// After a successful [App.Migrate], Close first creates the tables of the parts that were asked for
+// since. An App from Connect or hapgx gives that up if the database does not respond within 10 s.
 func (a *App) Close() error {
 	a.mu.Lock()
 	a.closed = true

@@ -56,8 +56,13 @@ func chooseAddress(ctx context.Context, c *Config, bound *net.TCPAddr) (advertis
 			return a, nil
 		}
 	}
-	return advertised{Host: "127.0.0.1", IP: net.IPv4(127, 0, 0, 1), Port: bound.Port, From: "loopback",
-		Warn: "no address but loopback was found: other hosts cannot reach this node; set AdvertiseAddr"}, nil
+	return advertised{
+		Host: "127.0.0.1",
+		IP:   net.IPv4(127, 0, 0, 1),
+		Port: bound.Port,
+		From: "loopback",
+		Warn: "no address but loopback was found: other hosts cannot reach this node; set AdvertiseAddr",
+	}, nil
 }
 
 func resolveAdvertised(ctx context.Context, a advertised) (advertised, error) {

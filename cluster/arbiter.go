@@ -61,7 +61,8 @@ func (a *arbiter) InferWorker() {
 	a.roster.control.InferWorker()
 	a.roster.changeSelfLocked(func(in *membership.Info) {
 		report := *in.Serving
-		report.Worker, report.Inferred = true, true
+		report.Worker = true
+		report.Inferred = true
 		in.Serving = &report
 	})
 }
@@ -260,7 +261,8 @@ func (a *arbiter) markYieldLocked(reasons []Reason, now time.Time) []Reason {
 	if !slices.ContainsFunc(v.Group, a.roster.table.WasMember) {
 		for i, r := range reasons {
 			if r.Code == CodeUnreachable {
-				reasons[i].NotReady, marked = true, true
+				reasons[i].NotReady = true
+				marked = true
 			}
 		}
 	}
@@ -272,7 +274,10 @@ func (a *arbiter) markYieldLocked(reasons []Reason, now time.Time) []Reason {
 		remedy = "check that this node can use the table nines_links, and that its database responds promptly"
 	}
 	return append(reasons, Reason{
-		Code: CodeIsolated, Level: Red, NotReady: true, Remedy: remedy,
-		Text: "this node cannot exchange data with a larger group of running members, or an older one of the same size",
+		Code:     CodeIsolated,
+		Level:    Red,
+		NotReady: true,
+		Remedy:   remedy,
+		Text:     "this node cannot exchange data with a larger group of running members, or an older one of the same size",
 	})
 }

@@ -67,7 +67,7 @@ func (c *pendingCalls) failBefore(to string, session uint64, err error) {
 	c.mu.Lock()
 	var ended []*call
 	for id, w := range c.byID {
-		if to == "" || w.to == to && w.session < session {
+		if to == "" || (w.to == to && w.session < session) {
 			ended = append(ended, w)
 			delete(c.byID, id)
 		}

@@ -81,7 +81,8 @@ func (w *certificateWatch) check(ctx context.Context) *Reason {
 		return expiry
 	case err != nil:
 		return &Reason{
-			Code: CodeCertificate, Level: Red,
+			Code:   CodeCertificate,
+			Level:  Red,
 			Text:   fmt.Sprintf("this node cannot open new links, because peers would refuse its certificate: %v", err),
 			Remedy: "install a certificate that the roots accept, for this node's name or for one of TLS.Names",
 		}
@@ -91,7 +92,8 @@ func (w *certificateWatch) check(ctx context.Context) *Reason {
 	}
 	if names := w.confirm(ctx); len(names) > 0 {
 		return &Reason{
-			Code: CodeCertificate, Level: Red,
+			Code:   CodeCertificate,
+			Level:  Red,
 			Text:   "this node's new certificate is refused by " + strings.Join(names, ", "),
 			Remedy: "add its authority and its name to the TLS configuration of those nodes, or restore the previous certificate",
 		}
@@ -130,7 +132,8 @@ func (w *certificateWatch) confirm(ctx context.Context) (refusedBy []string) {
 
 // expiryFinding reports a certificate that has expired or is about to, and otherwise returns nil.
 func expiryFinding(v *seal.Validity, now time.Time) *Reason {
-	subject, remedy := "this node's certificate", "renew the certificate; no restart is needed"
+	subject := "this node's certificate"
+	remedy := "renew the certificate; no restart is needed"
 	if !v.Limit.Equal(v.Leaf) {
 		subject = fmt.Sprintf("the authority %.80q of this node's certificate", v.Limit.Subject)
 		remedy = "add a new authority on all nodes, and then replace their certificates; no restart is needed"
@@ -140,9 +143,11 @@ func expiryFinding(v *seal.Validity, now time.Time) *Reason {
 	r := &Reason{Code: CodeCertificate, Remedy: remedy}
 	switch {
 	case now.After(end):
-		r.Level, r.Text = Red, subject+" expired at "+at+": links that break cannot reconnect"
+		r.Level = Red
+		r.Text = subject + " expired at " + at + ": links that break cannot reconnect"
 	case end.Sub(now) < min(end.Sub(v.Limit.NotBefore)/10, maxExpiryNotice):
-		r.Level, r.Text = Amber, subject+" expires at "+at
+		r.Level = Amber
+		r.Text = subject + " expires at " + at
 	default:
 		return nil
 	}

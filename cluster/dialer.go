@@ -121,8 +121,10 @@ func (d *dialer) loop(ctx context.Context) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	d.started, d.states = time.Now(), map[string]*targetState{}
-	d.results, d.reads = make(chan attemptResult), make(chan seedRead)
+	d.started = time.Now()
+	d.states = map[string]*targetState{}
+	d.results = make(chan attemptResult)
+	d.reads = make(chan seedRead)
 	d.refreshSeeds(ctx)
 	next := time.NewTimer(d.nextInterval())
 	defer next.Stop()
@@ -139,7 +141,8 @@ func (d *dialer) loop(ctx context.Context) {
 		case read := <-d.reads:
 			d.readInFlight = false
 			if read.err == nil {
-				d.entries, d.haveEntries = read.entries, true
+				d.entries = read.entries
+				d.haveEntries = true
 			}
 		case res := <-d.results:
 			d.finishAttempt(res)
@@ -165,7 +168,8 @@ func (d *dialer) loop(ctx context.Context) {
 
 // nextInterval returns the time until the next round, with jitter.
 func (d *dialer) nextInterval() time.Duration {
-	interval, searching := d.cfg.RetryInterval, false
+	interval := d.cfg.RetryInterval
+	searching := false
 	d.roster.withControl(func(m *control.Machine) { searching = m.Searching() })
 	switch {
 	case searching || !d.roster.isSettled() || d.roster.isPaused():
@@ -190,7 +194,8 @@ func (d *dialer) refreshSeeds(ctx context.Context) {
 	if d.readInFlight || !due {
 		return
 	}
-	d.readInFlight, d.lastRead = true, time.Now()
+	d.readInFlight = true
+	d.lastRead = time.Now()
 	d.run.spawn(func() {
 		var read seedRead
 		read.entries, read.err = d.registry.read(ctx)
@@ -245,7 +250,8 @@ func (d *dialer) startRound(ctx context.Context) {
 		}
 		state.connected.Store(false)
 		d.lastSeq++
-		d.inFlight, state.inFlight, state.started = d.inFlight+1, state.inFlight+1, now
+		d.inFlight, state.inFlight = d.inFlight+1, state.inFlight+1
+		state.started = now
 		res := attemptResult{target: t, seq: d.lastSeq, pauses: d.pauses}
 		d.run.spawn(func() {
 			res.known, res.err = d.joiner.join(ctx, t, func() {
@@ -274,7 +280,8 @@ func (d *dialer) finishAttempt(res attemptResult) {
 		return
 	}
 	if state.last == nil || state.lastSeq < res.seq {
-		state.lastSeq, state.last = res.seq, &res
+		state.lastSeq = res.seq
+		state.last = &res
 	}
 	if t := res.target; t.entry != nil {
 		f := control.DialFailure{Result: dialResult(res.err), Err: res.err, Seed: t.entry.ID == "", Alt: t.altKey}
@@ -295,13 +302,15 @@ func (d *dialer) updateReadiness() {
 	// resolved means that every target has failed or has this node as a member. alone also requires
 	// that each failure shows that no other node of this cluster is at that address. tried means
 	// that every target has a result or is known to the cluster.
-	resolved, alone := d.haveEntries, d.haveEntries
+	resolved := d.haveEntries
+	alone := d.haveEntries
 	tried := d.haveEntries
 	for _, t := range d.targets {
 		tried = tried && (d.states[t.key].last != nil || d.hasBeenMember(t.entry))
 		switch res := d.states[t.key].last; {
-		case res == nil || res.pauses != d.roster.pauseCount() || res.err == nil && !res.known:
-			resolved, alone = false, false
+		case res == nil || res.pauses != d.roster.pauseCount() || (res.err == nil && !res.known):
+			resolved = false
+			alone = false
 		case !isRefused(res.err) && !isAuthFailure(res.err) && !errors.Is(res.err, errSelf):
 			alone = false
 		}
@@ -310,7 +319,7 @@ func (d *dialer) updateReadiness() {
 		d.roster.settle()
 	}
 	if tried || time.Since(d.started) > d.roster.timings.firstRound ||
-		d.roster.isSettled() && d.registry.failure() != nil {
+		(d.roster.isSettled() && d.registry.failure() != nil) {
 		d.markAllSeedsTried()
 	}
 	if over, pauses := d.roster.graceExpired(); over {
@@ -338,7 +347,7 @@ func (d *dialer) hasBeenMember(e *Entry) bool {
 func (d *dialer) allAccountedFor() bool {
 	for _, t := range d.targets {
 		res := d.states[t.key].last
-		if res == nil || !res.known && !isRefused(res.err) && !errors.Is(res.err, errSelf) {
+		if res == nil || (!res.known && !isRefused(res.err) && !errors.Is(res.err, errSelf)) {
 			return false
 		}
 	}

@@ -79,7 +79,8 @@ func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.R
 		}
 		row.Age = time.Duration(max(age, 0)) * time.Millisecond
 		if id, ok := strings.CutSuffix(row.ID, reportSuffix); ok && json.Unmarshal([]byte(text), &row.Report) == nil {
-			row.ID, row.Size = id, 0
+			row.ID = id
+			row.Size = 0
 		} else {
 			row.ID = strings.TrimSuffix(row.ID, groupSuffix)
 		}

@@ -81,7 +81,8 @@ func (t *sqlTable) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.d, t.ready = d, true
+	t.d = d
+	t.ready = true
 	return nil
 }
 

@@ -36,7 +36,7 @@ func (p sharedPoll) Offer(on bool) {
 	r := &p.node.roster
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if slices.Contains(r.self.Polls, p.name) == on || on && len(r.self.Polls) >= maxPolls {
+	if slices.Contains(r.self.Polls, p.name) == on || (on && len(r.self.Polls) >= maxPolls) {
 		return
 	}
 	r.changeSelfLocked(func(in *membership.Info) {

@@ -24,7 +24,7 @@ type firstView struct {
 // discoversInDatabase reports whether discovery is a table of the database.
 func (d *dialer) discoversInDatabase() bool {
 	_, ok := d.cfg.Discovery.(serving.Table)
-	return ok || d.cfg.SQLLinks != nil && d.cfg.SQLLinks.Only // it may be wrapped
+	return ok || (d.cfg.SQLLinks != nil && d.cfg.SQLLinks.Only) // it may be wrapped
 }
 
 // awaitRegistration waits until this node is registered. If that fails, it settles the view when
@@ -66,7 +66,7 @@ func (d *dialer) maySettle(resolved, tried bool) bool {
 	}
 	// An acknowledgement alone is not enough: its sender may be starting too, and enters the view
 	// only when its link is up.
-	return overdue >= 0 || (resolved && works || d.first.acknowledged && tried) && !d.gossipIsAhead()
+	return overdue >= 0 || (((resolved && works) || (d.first.acknowledged && tried)) && !d.gossipIsAhead())
 }
 
 // mayStillJoin reports whether a listed process is missing from the view, and the speed of the
@@ -87,12 +87,12 @@ func (d *dialer) mayStillJoin(t target) bool {
 	if at := state.responded.Load(); at != nil { // it may count as failed until its link is up
 		return time.Since(*at) < attemptTimeoutFactor*d.roster.timings.dial+handshake
 	}
-	if m.Down() || !m.InGossip && d.hasBeenMember(t.entry) {
+	if m.Down() || (!m.InGossip && d.hasBeenMember(t.entry)) {
 		return false
 	}
 	// The first attempt may have begun before the speed of the database was known.
 	waited := time.Since(d.started)
-	return state.last == nil && waited < d.roster.timings.firstRound || waited < handshake/2
+	return (state.last == nil && waited < d.roster.timings.firstRound) || waited < handshake/2
 }
 
 // gossipIsAhead reports whether gossip lists processes that have yet to enter the view.

@@ -164,7 +164,10 @@ func (t *flagTable) export() (flags []membership.Flag) {
 	now := t.clock()
 	for name, f := range t.flags {
 		flags = append(flags, membership.Flag{
-			Name: name, Value: f.value, By: f.by, Version: f.version,
+			Name:      name,
+			Value:     f.value,
+			By:        f.by,
+			Version:   f.version,
 			Remaining: max(0, (f.expires - now).Milliseconds()),
 		})
 	}
@@ -203,7 +206,7 @@ func (t *flagTable) sweep(last time.Duration) (now time.Duration) {
 	now = t.clock()
 	expired := false
 	for name, f := range t.flags {
-		expired = expired || f.expires > last && f.expires <= now
+		expired = expired || (f.expires > last && f.expires <= now)
 		if now-f.expires > tombstoneTTL {
 			delete(t.flags, name)
 		}

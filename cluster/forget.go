@@ -26,7 +26,8 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 		if e.OnlyReported() {
 			return
 		}
-		fate, name = e.State, id
+		fate = e.State
+		name = id
 		if e.Info != nil {
 			name = cmp.Or(e.Info.Name, id)
 		}

@@ -41,14 +41,17 @@ type gossiper struct {
 // startGossip starts memberlist on the given transport.
 func (n *Node) startGossip(w *transport.Transport) (err error) {
 	g := &gossiper{
-		run: &n.run, roster: &n.roster, meta: gossipMeta(byte(n.protocol), 1),
+		run:        &n.run,
+		roster:     &n.roster,
+		meta:       gossipMeta(byte(n.protocol), 1),
 		onDatagram: n.roster.handleDatagram,
 	}
 	c := gossipConfig(n.roster.timings, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
 	if n.sql != nil && n.sql.cfg.Only {
 		// A datagram may wait for a heartbeat at either end. All paths lead through the table, so
 		// repeating a late probe on another would only add load.
-		c.ProbeTimeout, c.IndirectChecks = max(c.ProbeTimeout, WAN.timings().probeTimeout), 0
+		c.ProbeTimeout = max(c.ProbeTimeout, WAN.timings().probeTimeout)
+		c.IndirectChecks = 0
 	}
 	c.Ping = &g.health
 	c.DisableTcpPingsForNode = func(id string) bool { // called when a probe has missed its deadline
@@ -72,18 +75,26 @@ const maxGossipDatagram = 1280 - 40 - 8 - 5
 // alone never removes a member: the links are consulted first.
 func gossipConfig(t timings, id, clusterName string, compress bool, w *transport.Transport, g *gossiper, logger *slog.Logger) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.Label, c.Transport = id, clusterName, w
+	c.Name = id
+	c.Label = clusterName
+	c.Transport = w
 	c.BindPort, c.AdvertisePort = w.Port(), w.Port()
-	c.ProbeInterval, c.ProbeTimeout = t.probeInterval, t.probeTimeout
-	c.GossipInterval, c.GossipNodes = t.gossipInterval, 4
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 4, 1
+	c.ProbeInterval = t.probeInterval
+	c.ProbeTimeout = t.probeTimeout
+	c.GossipInterval = t.gossipInterval
+	c.GossipNodes = 4
+	c.SuspicionMult = 4
+	c.SuspicionMaxTimeoutMult = 1
 	c.AwarenessMaxMultiplier = 1
-	c.PushPullInterval, c.TCPTimeout = t.pushPullInterval, t.streamTimeout
+	c.PushPullInterval = t.pushPullInterval
+	c.TCPTimeout = t.streamTimeout
 	c.UDPBufferSize = maxGossipDatagram - w.Overhead()
 	c.RetransmitMult = 4
 	c.GossipToTheDeadTime = 30 * time.Second
 	c.EnableCompression = compress
-	c.Delegate, c.Events, c.Alive = g, g, g
+	c.Delegate = g
+	c.Events = g
+	c.Alive = g
 	c.LogOutput, c.Logger = nil, log.New(&logBridge{logger}, "", 0)
 	return c
 }

@@ -65,7 +65,8 @@ func (n *Node) baseStatus() Status {
 			overdue := now.Sub(e.First) > pongTimeout && (!ok || now.Sub(lastPong) > pongTimeout)
 			if e.Relay == "" && e.InView && e.Linked && overdue {
 				m.Reasons = append(m.Reasons, Reason{
-					Code: CodeDatagrams, Level: Amber,
+					Code:   CodeDatagrams,
+					Level:  Amber,
 					Text:   m.Member.Name + " responds on TCP but not on UDP",
 					Remedy: "open its port for UDP too, so that failures are detected quickly",
 				})
@@ -203,7 +204,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	defer poll.Stop()
 	for {
 		err := n.Check(ctx)
-		if ce, ok := err.(*CheckError); err == nil || ok && ce.Warning() {
+		if ce, ok := err.(*CheckError); err == nil || (ok && ce.Warning()) {
 			return nil
 		} else if !ok {
 			return err

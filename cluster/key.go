@@ -57,7 +57,9 @@ func (n *Node) zeroKeyReasons() []Reason {
 		return nil
 	}
 	return []Reason{{
-		Code: CodeKeyless, Level: Amber, Remedy: weakKeyRemedy,
-		Text: "this node accepts a weak key of all zeros: anyone who reaches its port can join",
+		Code:   CodeKeyless,
+		Level:  Amber,
+		Remedy: weakKeyRemedy,
+		Text:   "this node accepts a weak key of all zeros: anyone who reaches its port can join",
 	}}
 }

@@ -12,19 +12,37 @@ import (
 // links to the components. The transport must be open, and the node's ID final.
 func (n *Node) initLinks() error {
 	n.relayer = &relayer{
-		dialTCP: tcpOnly(n.cfg.Network), sql: n.sql, run: &n.run, roster: &n.roster, transport: n.transport,
+		dialTCP:   tcpOnly(n.cfg.Network),
+		sql:       n.sql,
+		run:       &n.run,
+		roster:    &n.roster,
+		transport: n.transport,
 	}
 	n.detector = &detector{
-		timeout: n.roster.timings.dial,
-		run:     &n.run, roster: &n.roster, messenger: &n.messenger, transport: n.transport, sql: n.sql,
+		timeout:   n.roster.timings.dial,
+		run:       &n.run,
+		roster:    &n.roster,
+		messenger: &n.messenger,
+		transport: n.transport,
+		sql:       n.sql,
 	}
 	mesh, err := link.New(link.Config{
-		Self: n.ID(), Cluster: n.cfg.ClusterName, Logger: n.log, Retain: n.queueLimit,
-		Compress: n.cfg.Compress, Protocol: n.protocol, Stretched: n.roster.cfg.Stretched,
-		Dial: n.relayer.dialDirect, Relay: n.relayer.dial, Trusts: n.transport.Trusts,
-		Races: n.sql.serves, OnDatabaseWrite: n.sql.hurry, Network: n.cfg.Network,
-		DatabaseBeat: n.roster.timings.tableBeat,
-		OnFrame:      n.handleControl, Taker: n.messenger.newReceiver,
+		Self:            n.ID(),
+		Cluster:         n.cfg.ClusterName,
+		Logger:          n.log,
+		Retain:          n.queueLimit,
+		Compress:        n.cfg.Compress,
+		Protocol:        n.protocol,
+		Stretched:       n.roster.cfg.Stretched,
+		Dial:            n.relayer.dialDirect,
+		Relay:           n.relayer.dial,
+		Trusts:          n.transport.Trusts,
+		Races:           n.sql.serves,
+		OnDatabaseWrite: n.sql.hurry,
+		Network:         n.cfg.Network,
+		DatabaseBeat:    n.roster.timings.tableBeat,
+		OnFrame:         n.handleControl,
+		Taker:           n.messenger.newReceiver,
 		Included: func(id string) bool {
 			n.roster.update(func(t *membership.Table, now time.Time) { t.Handshake(id, now) })
 			return !n.roster.member(id).Excluded
@@ -53,8 +71,11 @@ func (n *Node) initLinks() error {
 	if err != nil {
 		return err
 	}
-	n.mesh, n.messenger.mesh, n.announcer.mesh = mesh, mesh, mesh
-	n.detector.mesh, n.relayer.mesh = mesh, mesh
+	n.mesh = mesh
+	n.messenger.mesh = mesh
+	n.announcer.mesh = mesh
+	n.detector.mesh = mesh
+	n.relayer.mesh = mesh
 	return nil
 }
 

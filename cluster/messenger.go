@@ -292,13 +292,16 @@ func (ms *messenger) sendResponse(to string, id uint64, b []byte, err error) {
 	head := envelope(kindResponse, "", id)
 	switch {
 	case err == nil && len(b) > ms.maxMessage:
-		head, b = append(head, statusTooLarge), nil
+		head = append(head, statusTooLarge)
+		b = nil
 	case err == nil:
 		head = append(head, statusOK)
 	case errors.Is(err, ErrNoHandler):
-		head, b = append(head, statusNoHandler), nil
+		head = append(head, statusNoHandler)
+		b = nil
 	case errors.Is(err, ErrClosed):
-		head, b = append(head, statusClosed), nil
+		head = append(head, statusClosed)
+		b = nil
 	default:
 		head, b = append(head, statusError), []byte(err.Error())
 	}

@@ -71,8 +71,10 @@ func New(cfg Config) (*Node, error) {
 		cfg.Logger = slog.Default()
 	}
 	n := &Node{
-		cfg: cfg, log: cfg.Logger.With("node", cfg.NodeName),
-		keyring: transport.NewKeyring(cfg.Keys), protocol: protocol,
+		cfg:      cfg,
+		log:      cfg.Logger.With("node", cfg.NodeName),
+		keyring:  transport.NewKeyring(cfg.Keys),
+		protocol: protocol,
 	}
 	n.initComponents()
 	return n, nil
@@ -80,51 +82,97 @@ func New(cfg Config) (*Node, error) {
 
 // initComponents creates the components that exist before Run, each after those that it uses.
 func (n *Node) initComponents() {
-	cfg, timings, now := &n.cfg, n.cfg.Profile.timings(), time.Now()
+	cfg, timings := &n.cfg, n.cfg.Profile.timings()
+	now := time.Now()
 	n.run = runState{running: make(chan struct{}), ended: make(chan struct{})}
 	n.watchers = watchers{all: map[*watcher]struct{}{}}
 	self := &membership.Info{
-		ID: newID(), Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema,
-		Started: now.UnixMilli(), Revision: 1, Zone: cfg.Zone, ServicePort: cfg.ServicePort,
-		Keyless: len(cfg.Keys) == 0, SQLLinks: cfg.SQLLinks != nil && !cfg.Single, Tags: map[string]string{},
-		Serving: &serving.Report{Unable: true, Worker: cfg.WorkerOnly}, Dormancy: true,
-		Economy: cfg.Profile == Economy, FailMillis: int32(timings.detector.Fail.Milliseconds()),
+		ID:          newID(),
+		Name:        cfg.NodeName,
+		Version:     cfg.Version,
+		Schema:      cfg.Schema,
+		Started:     now.UnixMilli(),
+		Revision:    1,
+		Zone:        cfg.Zone,
+		ServicePort: cfg.ServicePort,
+		Keyless:     len(cfg.Keys) == 0,
+		SQLLinks:    cfg.SQLLinks != nil && !cfg.Single,
+		Tags:        map[string]string{},
+		Serving:     &serving.Report{Unable: true, Worker: cfg.WorkerOnly},
+		Dormancy:    true,
+		Economy:     cfg.Profile == Economy,
+		FailMillis:  int32(timings.detector.Fail.Milliseconds()),
 	}
 	tableConfig := membership.Config{
-		Timeouts: timings.detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,
+		Timeouts:    timings.detector,
+		ForgetAfter: cfg.ForgetAfter,
+		RequireLink: cfg.TLS != nil,
 	}
 	pause := newPauseDetector(timings.pause, cfg.Network)
 	n.roster = roster{
-		cfg: tableConfig, timings: timings, log: n.log, run: &n.run, watchers: &n.watchers, pause: pause,
-		dialNow: newWakeup(), onChange: n.adjustLinkLocked,
+		cfg:           tableConfig,
+		timings:       timings,
+		log:           n.log,
+		run:           &n.run,
+		watchers:      &n.watchers,
+		pause:         pause,
+		dialNow:       newWakeup(),
+		onChange:      n.adjustLinkLocked,
 		beforePublish: func(now time.Time) { n.arbiter.evaluateLocked(now) },
-		workNow:       newWakeup(), settled: make(chan struct{}),
-		table: membership.New(self, tableConfig, now), id: self.ID, self: self,
-		changed: map[string]struct{}{},
+		workNow:       newWakeup(),
+		settled:       make(chan struct{}),
+		table:         membership.New(self, tableConfig, now),
+		id:            self.ID,
+		self:          self,
+		changed:       map[string]struct{}{},
 	}
 	n.roster.control = control.New(cfg.controlConfig(timings), n.roster.table)
 	n.flags = flagTable{clock: pause.clock, watchers: &n.watchers, flags: map[string]flag{}}
 	n.messenger = messenger{
-		maxMessage: cfg.MaxMessage, log: n.log, run: &n.run, roster: &n.roster,
-		loopback: inbox.NewCredit(), calls: newPendingCalls(),
+		maxMessage: cfg.MaxMessage,
+		log:        n.log,
+		run:        &n.run,
+		roster:     &n.roster,
+		loopback:   inbox.NewCredit(),
+		calls:      newPendingCalls(),
 		inbox: inbox.New(inbox.Config{
-			Respond: n.messenger.sendResponse, ErrClosed: ErrClosed, ErrNoHandler: ErrNoHandler,
+			Respond:      n.messenger.sendResponse,
+			ErrClosed:    ErrClosed,
+			ErrNoHandler: ErrNoHandler,
 		}),
 	}
 	n.announcer = announcer{
-		run: &n.run, roster: &n.roster, flags: &n.flags, messenger: &n.messenger,
+		run:       &n.run,
+		roster:    &n.roster,
+		flags:     &n.flags,
+		messenger: &n.messenger,
 	}
 	n.registry = registry{
-		cfg: cfg, log: n.log, run: &n.run, roster: &n.roster,
-		sem: make(chan struct{}, 1), registered: make(chan struct{}), attempted: newWakeup(), renewNow: newWakeup(),
+		cfg:        cfg,
+		log:        n.log,
+		run:        &n.run,
+		roster:     &n.roster,
+		sem:        make(chan struct{}, 1),
+		registered: make(chan struct{}),
+		attempted:  newWakeup(),
+		renewNow:   newWakeup(),
 	}
 	n.joiner = joiner{
-		cfg: cfg, roster: &n.roster, registry: &n.registry, flags: &n.flags,
-		dns: newDNSCache(), onEvicted: n.recordEviction,
+		cfg:       cfg,
+		roster:    &n.roster,
+		registry:  &n.registry,
+		flags:     &n.flags,
+		dns:       newDNSCache(),
+		onEvicted: n.recordEviction,
 	}
 	n.arbiter = arbiter{
-		cfg: cfg, log: n.log, roster: &n.roster, inbox: n.messenger.inbox,
-		unable: n.unable, wasUnable: true, exchange: newWakeup(),
+		cfg:       cfg,
+		log:       n.log,
+		roster:    &n.roster,
+		inbox:     n.messenger.inbox,
+		unable:    n.unable,
+		wasUnable: true,
+		exchange:  newWakeup(),
 	}
 	n.arbiter.verdict.Store(&control.Verdict{})
 	n.events = eventLog{log: n.log, recorded: map[string]recordedState{}}
@@ -138,8 +186,11 @@ func (n *Node) initComponents() {
 
 func (c *Config) controlConfig(t timings) control.Config {
 	cfg := control.Config{
-		Timeouts: t.detector, PongValidity: maxPongAge(0), Worker: c.WorkerOnly,
-		SQLLinks: c.SQLLinks != nil, Portless: c.SQLLinks != nil && c.SQLLinks.Only,
+		Timeouts:     t.detector,
+		PongValidity: maxPongAge(0),
+		Worker:       c.WorkerOnly,
+		SQLLinks:     c.SQLLinks != nil,
+		Portless:     c.SQLLinks != nil && c.SQLLinks.Only,
 	}
 	switch c.Discovery.(type) {
 	case serving.Table:

@@ -91,7 +91,8 @@ func (r *roster) tickPause() {
 	if gap > 0 {
 		r.enterPausedLocked(gap)
 	}
-	gap, r.unloggedPause = r.unloggedPause, 0
+	gap = r.unloggedPause
+	r.unloggedPause = 0
 	r.mu.Unlock()
 
 	if starved := r.tickStarvation(); gap > 0 && !starved {

@@ -53,27 +53,41 @@ func (p Profile) timings() timings {
 		leave:            2 * time.Second,
 		flushStall:       5 * time.Second,
 		detector: membership.Timeouts{
-			Ping: 300 * time.Millisecond, Query: 600 * time.Millisecond,
-			Agree: 500 * time.Millisecond, Fail: 1100 * time.Millisecond, Link: 4300 * time.Millisecond,
+			Ping:  300 * time.Millisecond,
+			Query: 600 * time.Millisecond,
+			Agree: 500 * time.Millisecond,
+			Fail:  1100 * time.Millisecond,
+			Link:  4300 * time.Millisecond,
 		},
 	}
 	switch p {
 	case Local:
-		t.gossipInterval, t.streamTimeout = 100*time.Millisecond, 2*time.Second
+		t.gossipInterval = 100 * time.Millisecond
+		t.streamTimeout = 2 * time.Second
 		t.pause = 480 * time.Millisecond
 	case WAN, Economy:
-		t.probeInterval, t.probeTimeout = 1200*time.Millisecond, 800*time.Millisecond
-		t.pause, t.streamTimeout = 4800*time.Millisecond, 10*time.Second
-		t.idQuery, t.dial = time.Second, 3*time.Second
+		t.probeInterval = 1200 * time.Millisecond
+		t.probeTimeout = 800 * time.Millisecond
+		t.pause = 4800 * time.Millisecond
+		t.streamTimeout = 10 * time.Second
+		t.idQuery = time.Second
+		t.dial = 3 * time.Second
 		t.detector = membership.Timeouts{
-			Ping: time.Second, Query: 3 * time.Second,
-			Agree: 2500 * time.Millisecond, Fail: 5 * time.Second, Link: 15 * time.Second,
+			Ping:  time.Second,
+			Query: 3 * time.Second,
+			Agree: 2500 * time.Millisecond,
+			Fail:  5 * time.Second,
+			Link:  15 * time.Second,
 		}
 	}
-	t.tableStall, t.tablePoll = t.detector.Ping, sqllink.IdleInterval
+	t.tableStall = t.detector.Ping
+	t.tablePoll = sqllink.IdleInterval
 	if p == Economy {
-		t.tablePoll, t.tableBeat, t.detector.Ping = 500*time.Millisecond, time.Second, 2*time.Second
-		t.probeInterval, t.probeTimeout = 5*time.Second, 3*time.Second
+		t.tablePoll = 500 * time.Millisecond
+		t.tableBeat = time.Second
+		t.detector.Ping = 2 * time.Second
+		t.probeInterval = 5 * time.Second
+		t.probeTimeout = 3 * time.Second
 		// The peers count the silence from the last heartbeat, which may precede a pause by that much.
 		t.pause -= t.tableBeat + t.tablePoll
 	}
@@ -85,7 +99,8 @@ func (p Profile) timings() timings {
 // peer's Run is canceled. It does not notice its own pauses, a silent peer or a stalled database,
 // and its view does not settle while discovery fails or a seed hangs.
 func (n *Node) stretchTimeouts() {
-	r, t := &n.roster, &n.roster.timings
+	r := &n.roster
+	t := &n.roster.timings
 	for _, d := range []*time.Duration{
 		&t.streamTimeout, &t.pause, &t.idQuery, &t.dial, &t.firstRound, &t.discovery, &t.leave,
 		&t.flushStall, &t.tableStall,
@@ -95,7 +110,8 @@ func (n *Node) stretchTimeouts() {
 	t.settle = 2 * stretch.Timeout // includes idQuery
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pause.threshold, r.cfg.Stretched = t.pause, true
+	r.pause.threshold = t.pause
+	r.cfg.Stretched = true
 	r.pause.cpuDelay = noCPUDelay
 	r.pause.cpuUsed = noCPUDelay
 	r.resetLocked()

@@ -37,7 +37,9 @@ func race(ctx context.Context, routes ...route) (c net.Conn, via string, err err
 				case r.err != nil:
 					errs = append(errs, r.err)
 				case c == nil:
-					c, via, routes = r.c, r.via, nil
+					c = r.c
+					via = r.via
+					routes = nil
 					cancel()
 				default:
 					r.c.Close()

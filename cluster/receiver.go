@@ -64,7 +64,9 @@ func (r *receiver) Take(b []byte) bool {
 	if len(b) < 2 || len(b) < 2+int(b[1]) || r.blockedAcks.Load() > 0 {
 		return false
 	}
-	kind, name, body := b[0], b[2:2+int(b[1])], b[2+int(b[1]):]
+	kind := b[0]
+	name := b[2 : 2+int(b[1])]
+	body := b[2+int(b[1]):]
 	var id uint64
 	switch kind {
 	case kindPost:
@@ -73,7 +75,8 @@ func (r *receiver) Take(b []byte) bool {
 		if n <= 0 {
 			return false
 		}
-		id, body = v, body[n:]
+		id = v
+		body = body[n:]
 	default:
 		return false
 	}

@@ -173,8 +173,12 @@ func (r *registry) recordResult(op int, err error) {
 // renewal fails, it registers again.
 func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 	e := Entry{
-		ID: r.roster.selfID(), Type: entryType, ClusterName: r.cfg.ClusterName,
-		Hostname: adv.Host, GossipPort: adv.Port, Port: r.cfg.ServicePort,
+		ID:          r.roster.selfID(),
+		Type:        entryType,
+		ClusterName: r.cfg.ClusterName,
+		Hostname:    adv.Host,
+		GossipPort:  adv.Port,
+		Port:        r.cfg.ServicePort,
 	}
 	registered := false
 	for failures := 0; ; {
@@ -199,7 +203,8 @@ func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 			if !registered {
 				close(r.registered)
 			}
-			registered, failures = true, 0
+			registered = true
+			failures = 0
 		}
 		r.attempted.wake()
 		select {

@@ -61,7 +61,8 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 			return // the row must not be written again after the leave
 		case r.arbiter.verdict.Load().Split():
 			r.exchange(ctx)
-			written, next = true, time.After(control.ExchangeInterval)
+			written = true
+			next = time.After(control.ExchangeInterval)
 		case written:
 			if written = r.withdraw(ctx) != nil; written {
 				next = time.After(maxRetryInterval)

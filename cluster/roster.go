@@ -228,7 +228,8 @@ func (r *roster) changeSelfLocked(fn func(in *membership.Info)) {
 func (r *roster) setAddr(adv advertised) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.addr, r.addrWarning = adv.String(), adv.Warn
+	r.addr = adv.String()
+	r.addrWarning = adv.Warn
 	r.self = r.self.Clone()
 	r.self.Addr = adv.String()
 	r.resetLocked()
@@ -241,7 +242,8 @@ func (r *roster) raiseID(highest string) {
 	defer r.mu.Unlock()
 	id := idAbove(r.id, highest)
 	r.self = r.self.Clone()
-	r.id, r.self.ID = id, id
+	r.id = id
+	r.self.ID = id
 	r.resetLocked()
 }
 
@@ -282,6 +284,7 @@ func (r *roster) takeChanges() changes {
 			c.entries = append(c.entries, e)
 		}
 	}
-	r.changed, r.selfChanged = map[string]struct{}{}, false
+	r.changed = map[string]struct{}{}
+	r.selfChanged = false
 	return c
 }

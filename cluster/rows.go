@@ -27,19 +27,23 @@ func (r *registry) seedReasonsLocked(now time.Time) (reasons []Reason) {
 			// may be dialing the wrong port.
 			if r.roster.peakSize < 2 && now.Sub(f.Since) >= seedReportDelay {
 				reasons = append(reasons, Reason{
-					Code: CodeSeed, Level: Amber,
+					Code:   CodeSeed,
+					Level:  Amber,
 					Text:   fmt.Sprintf("this node has found no peer, and the seed %s has refused connections since %s", addr, since),
 					Remedy: "start that node, or list it with the port that it listens on",
 				})
 			}
 		case f.Result.Rejected():
 			reasons = append(reasons, Reason{
-				Code: CodeUnreachable, Level: Red, Remedy: r.keyRemedy(),
-				Text: fmt.Sprintf("the seed %s has refused this node since %s: %v", addr, since, f.Err),
+				Code:   CodeUnreachable,
+				Level:  Red,
+				Remedy: r.keyRemedy(),
+				Text:   fmt.Sprintf("the seed %s has refused this node since %s: %v", addr, since, f.Err),
 			})
 		case now.Sub(f.Since) >= seedReportDelay:
 			reasons = append(reasons, Reason{
-				Code: CodeSeed, Level: Amber,
+				Code:   CodeSeed,
+				Level:  Amber,
 				Text:   fmt.Sprintf("the seed %s has not responded since %s: %v", addr, since, f.Err),
 				Remedy: "start that node, open its port for TCP and UDP, or remove it from the list",
 			})
@@ -70,14 +74,15 @@ func (r *registry) describeOutsider(o control.Outsider) Reason {
 	case f.Result.Rejected():
 		out.Text += "refuses this node: " + f.Err.Error()
 		out.Remedy = r.keyRemedy()
-	case publicAddr(addr) == "" || r.cfg.SQLLinks != nil && r.cfg.SQLLinks.Only:
+	case publicAddr(addr) == "" || (r.cfg.SQLLinks != nil && r.cfg.SQLLinks.Only):
 		out.Text = "a process in the discovery table does not respond through the table of SQLLinks"
 		out.Remedy = "give all nodes SQLLinks with the same database; if that process has crashed, wait until its row is stale"
 	case f.Err == nil:
 		out.Text += "runs, but this node gets no link to it at that address"
 		out.Remedy = "give each node an address of its own that the others can reach, with AdvertiseAddr or AdvertiseCIDRs"
 	default:
-		state, ports := "may be running", "neither TCP nor UDP port "+portOf(addr)+" answers"
+		state := "may be running"
+		ports := "neither TCP nor UDP port " + portOf(addr) + " answers"
 		if o.Running {
 			state = "runs"
 		}

@@ -103,7 +103,8 @@ func (n *Node) runCluster(ctx context.Context) error {
 		return err
 	}
 	defer w.Close()
-	n.transport, n.joiner.transport = w, w
+	n.transport = w
+	n.joiner.transport = w
 	n.roster.setAddr(adv)
 	n.run.spawn(w.ServeStreams)
 
@@ -141,15 +142,20 @@ func (n *Node) runCluster(ctx context.Context) error {
 	}
 
 	n.reporter = &reporter{
-		run: &n.run, roster: &n.roster, registry: &n.registry, arbiter: &n.arbiter,
-		gossip: n.gossip, request: n.Request,
+		run:      &n.run,
+		roster:   &n.roster,
+		registry: &n.registry,
+		arbiter:  &n.arbiter,
+		gossip:   n.gossip,
+		request:  n.Request,
 	}
 	n.reporter.table, _ = n.cfg.Discovery.(serving.Table)
 	n.run.spawn(func() { n.workLoop(ctx) })
 	n.run.spawn(func() { n.hooks.run(ctx, n.cfg.Hooks.MemberChanged) })
 	n.run.spawn(func() { n.tickLoop(ctx) })
 	n.run.spawn(func() { n.registry.keepRegistered(ctx, adv) })
-	n.joiner.detector, n.joiner.gossip = n.detector, n.gossip
+	n.joiner.detector = n.detector
+	n.joiner.gossip = n.gossip
 	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
 	d.first.due = start.Add(n.roster.timings.settle)
 	n.run.spawn(func() { d.loop(ctx) })
@@ -175,7 +181,8 @@ func (n *Node) runCluster(ctx context.Context) error {
 func (n *Node) tickLoop(ctx context.Context) {
 	t := time.NewTicker(pauseTick)
 	defer t.Stop()
-	lastSweep, lastTick := n.roster.pause.clock(), time.Now()
+	lastSweep := n.roster.pause.clock()
+	lastTick := time.Now()
 	for i := 0; ; i++ {
 		select {
 		case <-ctx.Done():

@@ -76,22 +76,34 @@ func (n *Node) Stats() Stats {
 	n.roster.mu.Unlock()
 	s.CPUDelay = n.roster.pause.cpuDelay()
 	in := n.messenger.inbox.Stats()
-	s.Handled, s.Waiting, s.Unhandled = in.Handled, in.Waiting, in.Dropped
+	s.Handled = in.Handled
+	s.Waiting = in.Waiting
+	s.Unhandled = in.Dropped
 	s.Sent, s.Received, s.Events = n.messenger.sent.Load(), n.messenger.received.Load(), n.events.countsByKind()
 	if n.cfg.Single || !n.run.isRunning() {
 		return s
 	}
 	// Run sets these components before it closes run.running, so they need no lock.
 	w := n.transport.Stats()
-	s.Refused, s.TurnedAway, s.Forged = w.Refused, w.TurnedAway, w.Forged
+	s.Refused = w.Refused
+	s.TurnedAway = w.TurnedAway
+	s.Forged = w.Forged
 	s.CertificateExpiry = w.CertificateExpiry
 	table := n.sql.state()
-	s.SQLStatements, s.SQLErrors, s.SQLBytes = table.Statements, table.Errors, table.WrittenBytes
+	s.SQLStatements = table.Statements
+	s.SQLErrors = table.Errors
+	s.SQLBytes = table.WrittenBytes
 	s.HealthScore = n.gossip.healthScore()
 	for id, p := range n.mesh.Stats().Peers {
 		s.Peers = append(s.Peers, PeerStats{
-			ID: id, Up: p.Up, SentBytes: p.SentBytes, ReceivedBytes: p.RecvBytes, Retained: p.Retained, Backpressure: p.Backpressure, RTT: p.RTT,
-			Database: p.Database,
+			ID:            id,
+			Up:            p.Up,
+			SentBytes:     p.SentBytes,
+			ReceivedBytes: p.RecvBytes,
+			Retained:      p.Retained,
+			Backpressure:  p.Backpressure,
+			RTT:           p.RTT,
+			Database:      p.Database,
 		})
 		if p.Up {
 			s.Links++

@@ -274,9 +274,16 @@ func causeSuffix(e membership.Member) string {
 // exportMember converts a member of the table to its exported form.
 func exportMember(t *membership.Table, e membership.Member, now time.Time) Member {
 	m := Member{
-		ID: e.ID, Addr: e.Addr, State: State(e.State), Since: e.Since, Cause: e.Cause,
-		LastSeen: e.Seen, ClockOffset: e.Offset, Linked: e.Linked, Relay: e.Relay,
-		Database: e.Linked && e.Database,
+		ID:          e.ID,
+		Addr:        e.Addr,
+		State:       State(e.State),
+		Since:       e.Since,
+		Cause:       e.Cause,
+		LastSeen:    e.Seen,
+		ClockOffset: e.Offset,
+		Linked:      e.Linked,
+		Relay:       e.Relay,
+		Database:    e.Linked && e.Database,
 	}
 	if e.ID == t.Self().ID {
 		m.Linked = true
@@ -285,7 +292,10 @@ func exportMember(t *membership.Table, e membership.Member, now time.Time) Membe
 		m.LastSeen = now
 	}
 	if in := e.Info; in != nil {
-		m.Name, m.Version, m.Schema, m.ServicePort = in.Name, in.Version, in.Schema, in.ServicePort
+		m.Name = in.Name
+		m.Version = in.Version
+		m.Schema = in.Schema
+		m.ServicePort = in.ServicePort
 		m.Started, m.Draining, m.Zone = time.UnixMilli(in.Started), in.Draining, in.Zone
 		m.Tags = make(map[string]string, len(in.Tags))
 		maps.Copy(m.Tags, in.Tags)

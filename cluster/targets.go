@@ -24,7 +24,7 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 		if e.InView && includeMembers && e.ID != d.roster.id && e.Addr != "" {
 			candidates = append(candidates, target{key: e.Addr, addr: e.Addr})
 		}
-		if e.Failed && !e.Dead && !e.Left && time.Since(e.Seen) < urgentWindow || e.Linked && !e.InGossip {
+		if (e.Failed && !e.Dead && !e.Left && time.Since(e.Seen) < urgentWindow) || (e.Linked && !e.InGossip) {
 			urgent = true
 		}
 	}
@@ -48,7 +48,7 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 			if c.entry.ID == d.roster.id {
 				continue
 			}
-			if e := d.roster.table.Get(c.entry.ID); e.Left || e.InView && e.InGossip && e.Linked && !includeMembers {
+			if e := d.roster.table.Get(c.entry.ID); e.Left || (e.InView && e.InGossip && e.Linked && !includeMembers) {
 				continue
 			}
 		}

@@ -33,7 +33,9 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 	if err := n.secureTransport(ctx, &tc); err != nil {
 		return nil, adv, err
 	}
-	tc.Cluster, tc.Keyring, tc.Network = n.cfg.ClusterName, n.keyring, n.cfg.Network
+	tc.Cluster = n.cfg.ClusterName
+	tc.Keyring = n.keyring
+	tc.Network = n.cfg.Network
 	tc.Advertise = &net.TCPAddr{IP: adv.IP, Port: adv.Port}
 	tc.Logger, tc.Spawn = n.log, n.run.spawn
 	t, err := transport.New(tc, ln, pc)
@@ -46,10 +48,12 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 // openPort listens for TCP and UDP, and chooses the address to advertise.
 func openPort(ctx context.Context, cfg *Config) (ln net.Listener, pc net.PacketConn, adv advertised, err error) {
 	host, port, _ := splitAddr(cfg.BindAddr)
-	field, value := "BindAddr", cfg.BindAddr
+	field := "BindAddr"
+	value := cfg.BindAddr
 	if port < 0 {
 		port = cmp.Or(cfg.GossipPort, DefaultPort)
-		field, value = "GossipPort", strconv.Itoa(port)
+		field = "GossipPort"
+		value = strconv.Itoa(port)
 	}
 	if ln, pc, err = transport.Listen(ctx, cfg.Network, host, port); err != nil {
 		const remedy = "name an address of this host and a port that no other process or Node uses, or port 0 for a free one"

@@ -31,7 +31,10 @@ func (r *Router) assess(ctx context.Context, t *topology, s *source, rep probe.R
 	bytes, age, lagErr := r.measureLag(ctx, t, s, v)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state.last, s.state.lagBytes, s.state.lagTime, s.state.lagErr = rep, bytes, age, lagErr
+	s.state.last = rep
+	s.state.lagBytes = bytes
+	s.state.lagTime = age
+	s.state.lagErr = lagErr
 	s.timeouts = 0
 	if s.role == roleMaster {
 		r.noteMasterLocked(s, v)
@@ -63,7 +66,8 @@ func (r *Router) noteMasterLocked(s *source, v *probeResult) {
 		r.clusterID.Store(id)
 	}
 	if v.ReadOnly {
-		s.state.err, s.state.errAt = errNoMaster, time.Now()
+		s.state.err = errNoMaster
+		s.state.errAt = time.Now()
 		return
 	}
 	s.state.err = nil
@@ -87,7 +91,8 @@ func (s *source) checkRoleLocked(cfg *Config, v *probeResult) error {
 	case s.standby && !v.ReadOnly && !v.isMaster:
 		return errPromoted
 	}
-	s.standby, s.deposed = s.standby || v.ReadOnly, false
+	s.standby = s.standby || v.ReadOnly
+	s.deposed = false
 	if !v.ReadOnly && cfg.Pooler {
 		return errWritable
 	}
@@ -104,7 +109,8 @@ func (r *Router) measureLag(ctx context.Context, t *topology, s *source, v *prob
 		s.caughtUpTo.Store(v.Sent.UnixNano())
 		return v.minPos.Behind(v.minPos), 0, nil
 	}
-	bytes, age = -1, -1
+	bytes = -1
+	age = -1
 	if at := v.Applied; v.minPos != nil {
 		sendable := t.master.lastProbe.Load().Sendable
 		if v.OldTimeline {

@@ -18,7 +18,9 @@ func (b *retryBudget) take(reads uint32, limit int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.initialized {
-		b.initialized, b.tokens, b.reads = true, float64(limit), reads
+		b.initialized = true
+		b.tokens = float64(limit)
+		b.reads = reads
 	}
 	b.tokens = min(b.tokens+0.1*float64(reads-b.reads), float64(limit))
 	b.reads = reads

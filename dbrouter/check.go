@@ -63,7 +63,8 @@ func (r *Router) Check(ctx context.Context) error {
 	if len(errs) == 0 {
 		return nil
 	}
-	err, remedy := errors.Join(errs...), strings.Join(remedies, "; ")
+	err := errors.Join(errs...)
+	remedy := strings.Join(remedies, "; ")
 	if t.master.loginErr.Load() != nil && m.Pool.OpenConnections == 0 {
 		return health.Failure(err, remedy) // the master has no connection, and logins fail
 	}
@@ -129,7 +130,8 @@ func (s *source) problems(t *topology) (all []problem) {
 			"enforced for only one, and sessions read from the master unless their server can be verified")
 	}
 	s.mu.Lock()
-	measured, lagErr := s.state.lagTime >= 0, s.state.lagErr
+	measured := s.state.lagTime >= 0
+	lagErr := s.state.lagErr
 	s.mu.Unlock()
 	if lagErr != nil {
 		add("set or correct LagQuery", "%v", lagErr)

@@ -66,7 +66,8 @@ func pickMaster(d dialect.Dialect, current claim, lastKnown position.Position, o
 		}
 		switch {
 		case best < 0 || o.pos.Outranks(others[best].pos):
-			best, conflict = i, false
+			best = i
+			conflict = false
 		case !others[best].pos.Outranks(o.pos):
 			conflict = true
 		}

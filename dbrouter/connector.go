@@ -34,8 +34,13 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 		return nil, err
 	}
 	c := sqlconn.Options{
-		DSN: dsn, Dialect: d, Setup: setup, MaxAbandoned: maxAbandoned,
-		Timeout: cfg.QueryTimeout, Pooler: cfg.Pooler, EndSilent: cfg.EndSilentCalls,
+		DSN:            dsn,
+		Dialect:        d,
+		Setup:          setup,
+		MaxAbandoned:   maxAbandoned,
+		Timeout:        cfg.QueryTimeout,
+		Pooler:         cfg.Pooler,
+		EndSilent:      cfg.EndSilentCalls,
 		AliveTimeout:   func() time.Duration { return cfg.slack.Of(aliveTimeout) },
 		AtMostOnce:     p == forWrites && d == dialect.Postgres,
 		CloseAbandoned: p == forProbes && cfg.Pooler,
@@ -55,13 +60,14 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 		return nil, err
 	}
 	// A wrapper hides the driver's type, so the name "postgres" is taken to mean lib/pq.
-	c.Blocks = cfg.Connector != nil && cfg.DriverName == "postgres" || ignoresContext(c.Base.Driver())
+	c.Blocks = (cfg.Connector != nil && cfg.DriverName == "postgres") || ignoresContext(c.Base.Driver())
 	// lib/pq returns driver.ErrBadConn for a read that the server has terminated, which would then
 	// run twice more on the same replica.
-	c.AtMostOnce = c.AtMostOnce || c.Replica && c.Blocks
+	c.AtMostOnce = c.AtMostOnce || (c.Replica && c.Blocks)
 	if hosts != nil {
 		// Connections that are stuck on one host must not keep the pool from the others.
-		c.Base, c.MaxAbandoned = hosts.Wrap(c.Base, maxAbandoned), maxAbandoned*(hosts.Len()+1)
+		c.Base = hosts.Wrap(c.Base, maxAbandoned)
+		c.MaxAbandoned = maxAbandoned * (hosts.Len() + 1)
 	}
 	return sqlconn.NewConnector(c), nil
 }

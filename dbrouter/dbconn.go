@@ -45,7 +45,8 @@ func (c *handleConn) IsValid() bool {
 		c.noteWrite()
 	}
 	c.release()
-	c.checkout, c.pooled = checkout{}, true
+	c.checkout = checkout{}
+	c.pooled = true
 	return true
 }
 
@@ -64,7 +65,8 @@ func (c *handleConn) Close() error {
 func (c *handleConn) release() {
 	if c.held != nil {
 		c.held.Release()
-		c.held, c.source = nil, nil
+		c.held = nil
+		c.source = nil
 	}
 }
 
@@ -127,7 +129,8 @@ func (c *handleConn) query(ctx context.Context, req sqlconn.Request) (driver.Row
 		return nil, err
 	}
 	rows.writes = c.mayWrite(&op)
-	rows.scope, op.scope = op.scope, scope{}
+	rows.scope = op.scope
+	op.scope = scope{}
 	return rows.forDriver(), nil
 }
 

@@ -16,7 +16,7 @@ func (c *handleConn) Begin() (driver.Tx, error) {
 }
 
 func (c *handleConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	opts.ReadOnly = opts.ReadOnly || c.h.ofReader() && !c.bound
+	opts.ReadOnly = opts.ReadOnly || (c.h.ofReader() && !c.bound)
 	op := operation{kind: opBegin, Request: sqlconn.Request{Query: "BEGIN"}, opts: opts}
 	if !opts.ReadOnly {
 		op.class = sqlscan.Write
@@ -26,8 +26,14 @@ func (c *handleConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	if err := c.run(ctx, &op); err != nil {
 		return nil, err
 	}
-	c.tx = &handleTx{c: c, readOnly: opts.ReadOnly, session: c.h.r.trackerOf(ctx),
-		ctx: ctx, opts: opts, untouched: untouched}
+	c.tx = &handleTx{
+		c:         c,
+		readOnly:  opts.ReadOnly,
+		session:   c.h.r.trackerOf(ctx),
+		ctx:       ctx,
+		opts:      opts,
+		untouched: untouched,
+	}
 	c.tx.adopt(&op)
 	return c.tx, nil
 }
@@ -41,8 +47,10 @@ type abortableContext struct {
 
 // adopt takes over the server's transaction from the operation that has begun it.
 func (tx *handleTx) adopt(begin *operation) {
-	tx.base, tx.failed = begin.tx, nil
-	tx.scope, begin.scope = begin.scope, scope{}
+	tx.base = begin.tx
+	tx.failed = nil
+	tx.scope = begin.scope
+	begin.scope = scope{}
 	if ctx, ok := tx.ctx.(*abortableContext); ok {
 		call := tx.call
 		tx.unwatch = context.AfterFunc(call, func() {
@@ -85,7 +93,7 @@ func (tx *handleTx) Commit() error {
 	if err == nil {
 		return nil
 	}
-	lost := tx.c.report(err) == FaultConnection && !dialect.NotSent(err) || tx.call.Aborted() != nil
+	lost := (tx.c.report(err) == FaultConnection && !dialect.NotSent(err)) || tx.call.Aborted() != nil
 	if lost && !tx.readOnly {
 		return unknownOutcome(err)
 	}

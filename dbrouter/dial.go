@@ -71,8 +71,11 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 			_ = backoff.Sleep(ctx, backoff.Delay(tries, 100*time.Millisecond, time.Second))
 		}
 		if permanent || ctx.Err() != nil {
-			return nil, &sourceError{err: err, text: fmt.Sprintf("DataSource %q cannot be used (tried for %v): %s: %s",
-				t.master.name, time.Since(began).Round(100*time.Millisecond), redactIn(err.Error(), t.master.dsn), remedy)}
+			return nil, &sourceError{
+				err: err,
+				text: fmt.Sprintf("DataSource %q cannot be used (tried for %v): %s: %s",
+					t.master.name, time.Since(began).Round(100*time.Millisecond), redactIn(err.Error(), t.master.dsn), remedy),
+			}
 		}
 	}
 }

@@ -147,7 +147,9 @@ func (cand *candidate) probe(ctx context.Context, t *topology) (claim, error) {
 // maxTimeouts probes in a row have timed out. Otherwise, one slow response during a conflict would
 // make the other server look like the only master.
 func (cand *candidate) record(c claim, err error) {
-	cand.probing, cand.probed, cand.err = false, true, err
+	cand.probing = false
+	cand.probed = true
+	cand.err = err
 	if !errors.Is(err, context.DeadlineExceeded) {
 		cand.timeouts = 0
 	} else if cand.timeouts++; cand.writable && cand.timeouts < cand.pool.maxTimeouts() {
@@ -232,7 +234,8 @@ func (r *Router) discoverMaster(d *discovery) {
 	}()
 	dns := watchDNS(ctx, &wg, t.master.dsn)
 	start := func(cand *candidate) {
-		cand.probing, cand.probeStart = true, time.Now()
+		cand.probing = true
+		cand.probeStart = time.Now()
 		wg.Go(func() {
 			var c claim
 			var err error
@@ -295,7 +298,8 @@ func (r *Router) discoverMaster(d *discovery) {
 			// The pooler has no server, which also settles the earlier probe that is stuck in its
 			// queue.
 			if s.candidate.pool == redialed.pool && dialect.PoolerLostServer(s.err) && current.probing && !current.probeStart.After(s.candidate.probeStart) {
-				current.probed, current.writable = true, false
+				current.probed = true
+				current.writable = false
 			}
 			var done bool
 			if adopted, done = r.evaluateCandidates(t, lastKnown, current, redialed, others, &conflict); done {

@@ -82,7 +82,7 @@ func builtinFault(d dialect.Dialect, err error) Fault {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return FaultNone
 	}
-	if sqlconn.Lost(err) || loginFailed(err) && wrongRole.MatchString(sqlconn.DriverText(err)) {
+	if sqlconn.Lost(err) || (loginFailed(err) && wrongRole.MatchString(sqlconn.DriverText(err))) {
 		return FaultConnection
 	}
 	return FaultNone

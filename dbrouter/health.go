@@ -175,7 +175,8 @@ func (s *source) maxTimeouts() int {
 func (s *source) noteError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state.err, s.state.errAt = err, time.Now()
+	s.state.err = err
+	s.state.errAt = time.Now()
 }
 
 // reportFailure reacts to a call that found s unavailable or read-only. A replica leaves the
@@ -202,8 +203,12 @@ func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 	s.mu.Lock()
 	was, lags := s.healthy, errors.Is(err, errExceedsMaxLag)
 	changed := was || lags != s.lagging
-	s.healthy, s.lagging, s.goodProbes, s.weight = false, lags, 0, 1
-	s.state.err, s.state.errAt = err, time.Now()
+	s.healthy = false
+	s.lagging = lags
+	s.goodProbes = 0
+	s.weight = 1
+	s.state.err = err
+	s.state.errAt = time.Now()
 	if was {
 		s.state.downSince = time.Now()
 	}
@@ -250,7 +255,9 @@ func (r *Router) markUp(t *topology, s *source) bool {
 		s.dropIdle(t.cfg) // they date from the outage, and may be dead
 	}
 	s.mu.Lock()
-	s.healthy, s.lagging, s.weight = true, false, 1
+	s.healthy = true
+	s.lagging = false
+	s.weight = 1
 	out := time.Since(s.state.downSince)
 	if s.role != roleMaster {
 		s.state.err = nil

@@ -77,7 +77,7 @@ func (ss *serverSet) probed(server string) (replaced bool) {
 func (ss *serverSet) leadsElsewhere(server string) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	return server != "" && !ss.balanced() && (len(ss.conns) > 1 || len(ss.conns) == 1 && ss.conns[server] == 0)
+	return server != "" && !ss.balanced() && (len(ss.conns) > 1 || (len(ss.conns) == 1 && ss.conns[server] == 0))
 }
 
 // count changes the number of open connections to a server.
@@ -94,7 +94,7 @@ func (ss *serverSet) count(server string, delta int) {
 }
 
 func (ss *serverSet) updateLocked() {
-	ss.split.Store(len(ss.conns) > 1 || len(ss.conns) == 1 && ss.monitored != "" && ss.conns[ss.monitored] == 0)
+	ss.split.Store(len(ss.conns) > 1 || (len(ss.conns) == 1 && ss.monitored != "" && ss.conns[ss.monitored] == 0))
 }
 
 // errBehind moves a read to another source before it is sent. Callers never see it.
@@ -141,7 +141,7 @@ func (g *connGuard) Admit(ctx context.Context) error {
 		return nil
 	}
 	rt, r := routeOf(ctx), g.s.router.Load()
-	if r == nil || g.need.asOf == 0 && (rt == nil || rt.session == nil && rt.stale == 0) {
+	if r == nil || (g.need.asOf == 0 && (rt == nil || (rt.session == nil && rt.stale == 0))) {
 		return nil
 	}
 	g.querying = true

@@ -234,7 +234,7 @@ const masterRetryInterval = 5 * time.Millisecond
 // whether that happened within MasterWait.
 func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	r := c.m.r
-	if c.t.cfg.MasterWait <= 0 || c.t.dialect == dialect.SQLite || !c.waitDeadline.IsZero() && time.Now().After(c.waitDeadline) {
+	if c.t.cfg.MasterWait <= 0 || c.t.dialect == dialect.SQLite || (!c.waitDeadline.IsZero() && time.Now().After(c.waitDeadline)) {
 		return false
 	}
 	connbudget.NoteBorrowing(ctx, true)
@@ -279,7 +279,7 @@ func (r *Router) failedWithoutEffect(ctx context.Context, t *topology, query str
 	if !unknown && (errors.Is(err, t.masterErr) || repeatable(t.dialect, query, fault, err)) {
 		return true
 	}
-	noResponse := unknown || fault == FaultConnection || contextEnded(ctx) && !errors.Is(err, sql.ErrNoRows)
+	noResponse := unknown || fault == FaultConnection || (contextEnded(ctx) && !errors.Is(err, sql.ErrNoRows))
 	return noResponse && r.classOf(ctx, query) < sqlscan.Doubtful
 }
 
@@ -460,7 +460,7 @@ func (m *Master) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, err
 // BeginTxx is like BeginTx but returns a *sqlx.Tx.
 func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, error) {
 	t := m.r.top.Load()
-	if t.dialect == dialect.SQLite || opts != nil && opts.ReadOnly {
+	if t.dialect == dialect.SQLite || (opts != nil && opts.ReadOnly) {
 		tx, _, err := m.beginTxx(ctx, opts, true)
 		return tx, err
 	}

@@ -147,7 +147,7 @@ func (w *tokenWriter) readTokens() {
 // isTokenSuffix reports whether suffix is empty, or that of a slot.
 func isTokenSuffix(suffix string) bool {
 	code, ok := strings.CutPrefix(suffix, slotSuffix)
-	return suffix == "" || ok && len(code) <= 2 && strings.Trim(code, "0123456789") == ""
+	return suffix == "" || (ok && len(code) <= 2 && strings.Trim(code, "0123456789") == "")
 }
 
 func (w *tokenWriter) addToken() {
@@ -233,8 +233,16 @@ func (w *tokenWriter) freeSlot(n int) (name string) {
 // setCookie puts a cookie before those of the handler, which can therefore override it.
 func (w *tokenWriter) setCookie(name, value string, maxAge int) {
 	o := w.opts
-	c := http.Cookie{Name: name, Value: value, Path: o.CookiePath, Domain: o.CookieDomain, MaxAge: maxAge,
-		Secure: o.Secure == nil || o.Secure(w.req), HttpOnly: true, SameSite: o.SameSite}
+	c := http.Cookie{
+		Name:     name,
+		Value:    value,
+		Path:     o.CookiePath,
+		Domain:   o.CookieDomain,
+		MaxAge:   maxAge,
+		Secure:   o.Secure == nil || o.Secure(w.req),
+		HttpOnly: true,
+		SameSite: o.SameSite,
+	}
 	w.Header()["Set-Cookie"] = append([]string{c.String()}, w.Header()["Set-Cookie"]...)
 }
 

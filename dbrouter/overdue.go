@@ -18,8 +18,11 @@ const minUpload = responseMargin / 3
 // Overdue returns the inquiry about a call on the guard's connection.
 func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 	call := probe.Call{
-		Session: g.session, Connected: g.connected, Pooler: g.s.pooler,
-		Query: overdue.Query, Untimed: overdue.Untimed,
+		Session:   g.session,
+		Connected: g.connected,
+		Pooler:    g.s.pooler,
+		Query:     overdue.Query,
+		Untimed:   overdue.Untimed,
 	}
 	uploaded := time.Now().Add(overdue.Upload)
 

@@ -94,7 +94,8 @@ func (w *writeLog) await(ctx context.Context, master *source, count uint64, prob
 	m := w.pending
 	if m == nil || m.master != master || m.count < count || m.probe.withoutPosition() {
 		m = &writeMark{count: w.count.Load(), master: master}
-		m.probe, w.pending = probe(master), m
+		m.probe = probe(master)
+		w.pending = m
 	}
 	w.mu.Unlock()
 	v, err := m.probe.wait(ctx)
@@ -215,7 +216,8 @@ func (c *readCall) requireOwnWrites(ctx context.Context) {
 // replicaWithOwnWrites completes c.need and returns a replica that satisfies it, or nil. It prefers
 // c.s. current says that c.need includes count writes already.
 func (c *readCall) replicaWithOwnWrites(ctx context.Context, count uint64, current bool) *source {
-	r, t := c.rd.r, c.t
+	r := c.rd.r
+	t := c.t
 	if r.knownBehind(t.rotation(c.rd.search), c.need.pos) {
 		return nil
 	}
@@ -226,7 +228,8 @@ func (c *readCall) replicaWithOwnWrites(ctx context.Context, count uint64, curre
 		} else if err != nil {
 			return nil
 		}
-		c.need.pos, c.need.byTime = at, at == nil
+		c.need.pos = at
+		c.need.byTime = at == nil
 	}
 	if c.s.satisfies(c.need) {
 		return c.s

@@ -136,7 +136,7 @@ func (r *Router) recordProbe(ctx context.Context, t *topology, s *source, rep pr
 		v = r.verifyPosition(ctx, t, s, rep)
 	}
 	switch replaced := s.servers.probed(rep.Server); {
-	case s.role == roleMaster && (replaced && s.promotedSinceOpen(rep.Written) || s.strands(rep.Server)):
+	case s.role == roleMaster && ((replaced && s.promotedSinceOpen(rep.Written)) || s.strands(rep.Server)):
 		// Discovery replaces the whole pool and changes the generation in one step. Dropping idle
 		// connections would move some writes first, while busy connections stay on the old master.
 		r.startDiscovery()
@@ -165,7 +165,7 @@ func (s *source) isReplica() bool { return s.role == roleReplica || s.role == ro
 
 // leadsToMaster reports whether the source is the master, or a replica's name for it.
 func (s *source) leadsToMaster() bool {
-	return s.role == roleMaster || s.isReplica() && s.lastProbe.Load().isMaster
+	return s.role == roleMaster || (s.isReplica() && s.lastProbe.Load().isMaster)
 }
 
 func masterResult(rep probe.Report) *probeResult {
@@ -183,7 +183,9 @@ func (r *Router) verifyPosition(ctx context.Context, t *topology, s *source, rep
 	case master == unprobed:
 		if t.masterUnseen && rep.ReadOnly && rep.Applied != nil {
 			// Tokens must work before the master is back, so the configuration is trusted until then.
-			v.minPos, v.maxPos, v.posErr = rep.Applied, rep.Visible, nil
+			v.minPos = rep.Applied
+			v.maxPos = rep.Visible
+			v.posErr = nil
 			r.clusterID.CompareAndSwap(0, rep.Cluster())
 		}
 		return v
@@ -201,20 +203,24 @@ func (r *Router) verifyPosition(ctx context.Context, t *topology, s *source, rep
 			if now, err := r.freshProbe(t.master).wait(ctx); err == nil {
 				// During a switchover, replicas follow the new master before the router does.
 				if why := rep.Follows(&now.Report); why != probe.ErrDiverged || !now.ReadOnly {
-					v.posErr, master = why, now
+					v.posErr = why
+					master = now
 				}
 			}
 		}
 	}
 	switch v.posErr {
 	case nil:
-		v.minPos, v.maxPos = rep.Applied, rep.Visible
+		v.minPos = rep.Applied
+		v.maxPos = rep.Visible
 	case probe.ErrDiverged:
 		v.divergedFrom = master.Server
 	case errMasterUnprobed:
 		// Reads must go on without a master, and the server was following it until now.
 		if last.minPos != nil && rep.SameServer(&last.Report) {
-			v.minPos, v.maxPos, v.posErr = last.minPos, rep.Visible, nil
+			v.minPos = last.minPos
+			v.maxPos = rep.Visible
+			v.posErr = nil
 			if rep.Continues(&last.Report) && last.minPos.Covers(last.Applied) {
 				v.minPos = rep.Applied
 			}

@@ -45,7 +45,8 @@ func (g *probeGroup) join(fresh bool, spawn func(func()) bool, query func() (*pr
 	}
 	g.running = p
 	if !spawn(func() { g.run(query) }) {
-		g.running, p.err = nil, ErrClosed
+		g.running = nil
+		p.err = ErrClosed
 		close(p.done)
 	}
 	return p
@@ -60,7 +61,8 @@ func (g *probeGroup) run(query func() (*probeResult, error)) {
 		p.result, p.err = query()
 		close(p.done)
 		g.mu.Lock()
-		g.running, g.next = g.next, nil
+		g.running = g.next
+		g.next = nil
 		done := g.running == nil
 		g.mu.Unlock()
 		if done {

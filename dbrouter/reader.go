@@ -64,7 +64,8 @@ func (c *readCall) startAttempt(ctx context.Context, res resultKind) context.Con
 // endAttempt ends the attempt's context, unless its rows or transaction have taken that over.
 func (c *readCall) endAttempt() {
 	if c.call != nil {
-		c.hung, c.call = c.call.End() != nil && c.s.isReplica(), nil
+		c.hung = c.call.End() != nil && c.s.isReplica()
+		c.call = nil
 	}
 }
 

@@ -132,12 +132,15 @@ func (r *Router) confirm(ctx context.Context, t *topology, rc *receipt) (committ
 	ctx, cancel := context.WithTimeout(ctx, max(t.cfg.MasterWait, minConfirmTimeout))
 	defer cancel()
 	var number int64
-	err = r.retryTx(ctx, transaction{idempotent: true, fn: func(tx *sqlx.Tx) error {
-		if _, err := tx.ExecContext(ctx, rc.table.Write(string(t.dialect), rc.id, 0)); err != nil {
-			return err
-		}
-		return tx.GetContext(ctx, &number, rc.table.Read(rc.id))
-	}})
+	err = r.retryTx(ctx, transaction{
+		idempotent: true,
+		fn: func(tx *sqlx.Tx) error {
+			if _, err := tx.ExecContext(ctx, rc.table.Write(string(t.dialect), rc.id, 0)); err != nil {
+				return err
+			}
+			return tx.GetContext(ctx, &number, rc.table.Read(rc.id))
+		},
+	})
 	return number == rc.number, err
 }
 

@@ -118,16 +118,16 @@ func (r *Router) abandon(old *topology, renamed bool) {
 	for misses := 0; ; {
 		next := time.After(reprobeTimeout)
 		rep, err := s.probe(r.ctx)
-		down := err == nil && s.strands(rep.Server) ||
-			err != nil && renamed && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection)
+		down := (err == nil && s.strands(rep.Server)) ||
+			(err != nil && renamed && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection))
 		// Closed pools mean that drain has finished.
-		if r.ctx.Err() != nil || err != nil && err.Error() == poolClosedText {
+		if r.ctx.Err() != nil || (err != nil && err.Error() == poolClosedText) {
 			return
 		}
 		if misses++; !down {
 			misses = 0
 		}
-		if misses == s.maxTimeouts() || renamed && dialect.PoolerLostServer(err) {
+		if misses == s.maxTimeouts() || (renamed && dialect.PoolerLostServer(err)) {
 			break
 		}
 		if misses == 1 {

@@ -60,8 +60,13 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 	r := &Router{draining: map[*source]struct{}{}}
 	r.classes.Dialect = t.dialect
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.master.r, r.replica.r, r.search.r, r.search.search = r, r, r, true
-	r.reports.r, r.reports.search, r.reports.noMaster = r, true, true
+	r.master.r = r
+	r.replica.r = r
+	r.search.r = r
+	r.search.search = true
+	r.reports.r = r
+	r.reports.search = true
+	r.reports.noMaster = true
 	r.writes.wake = make(chan struct{}, 1)
 	r.top.Store(t)
 	r.assessAll(ctx, t)
@@ -194,8 +199,11 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 	}
 	recycle := cfg == nil
 	if recycle {
-		same, l := *old.cfg, old.layout
-		same.DataSource, same.DataSourceReplicas, same.DataSourceSearchReplicas = l.master, l.replicas, l.search
+		same := *old.cfg
+		l := old.layout
+		same.DataSource = l.master
+		same.DataSourceReplicas = l.replicas
+		same.DataSourceSearchReplicas = l.search
 		cfg = &same
 	}
 	if cfg.DriverName != old.cfg.DriverName {
@@ -248,7 +256,9 @@ func (r *Router) markClosed() *topology {
 		return nil
 	}
 	last := *t
-	last.closed, last.masterErr, last.fenced = true, nil, nil
+	last.closed = true
+	last.masterErr = nil
+	last.fenced = nil
 	r.top.Store(&last)
 	close(t.superseded)
 	r.cancel()

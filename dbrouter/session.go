@@ -48,7 +48,10 @@ func UseMaster(ctx context.Context) context.Context {
 
 func init() {
 	connbudget.PreferMaster = func(ctx context.Context) context.Context {
-		return withRoute(ctx, func(rt *route) { rt.current, rt.stale = true, 0 })
+		return withRoute(ctx, func(rt *route) {
+			rt.current = true
+			rt.stale = 0
+		})
 	}
 }
 

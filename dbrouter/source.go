@@ -120,19 +120,24 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	if d == dialect.SQLite {
 		s.dsn = sqliteSource(cfg.DriverName, dsn)
 	}
-	s.state.lagBytes, s.state.lagTime = -1, -1
+	s.state.lagBytes = -1
+	s.state.lagTime = -1
 	s.lifetime, s.endLifetime = context.WithCancel(context.Background())
 	s.pooler = cfg.Pooler
 	s.hosts = datasource.Hosts(dsn)
 	s.gate = &gate.Gate{Group: s.poolerGates}
 	s.slack.Set(cfg.slack.Of(0) > 0)
 	s.lastProbe.Store(unprobed)
-	s.servers.conns, s.servers.seen = map[string]int{}, map[string]time.Time{}
+	s.servers.conns = map[string]int{}
+	s.servers.seen = map[string]time.Time{}
 	s.prober = probe.Prober{
-		Dialect: d, Master: r == roleMaster, RoleQuery: cfg.RoleQuery, LagQuery: cfg.LagQuery,
+		Dialect:   d,
+		Master:    r == roleMaster,
+		RoleQuery: cfg.RoleQuery,
+		LagQuery:  cfg.LagQuery,
 		Unavailable: func(err error) bool {
 			f := classify(cfg, d, err)
-			return f != FaultNone && f != FaultReadOnly || errors.Is(err, context.DeadlineExceeded)
+			return (f != FaultNone && f != FaultReadOnly) || errors.Is(err, context.DeadlineExceeded)
 		},
 	}
 	s.standby = cfg.FollowMaster && (r == roleReplica || r == roleSearch)

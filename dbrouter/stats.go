@@ -48,8 +48,15 @@ type SourceStats struct {
 // Stats returns the current state without I/O. Probes refresh it every MonitorInterval.
 func (r *Router) Stats() Stats {
 	t := r.top.Load()
-	st := Stats{Generation: t.generation, Master: t.master.name, ReadsMoved: r.readsMoved.Load(), ReadsToMaster: r.readsToMaster.Load(),
-		ReadsExtra: int(r.extraReads.Load()), OwnWaited: r.sessionReads.waited.Load(), OwnOnMaster: r.sessionReads.master.Load()}
+	st := Stats{
+		Generation:    t.generation,
+		Master:        t.master.name,
+		ReadsMoved:    r.readsMoved.Load(),
+		ReadsToMaster: r.readsToMaster.Load(),
+		ReadsExtra:    int(r.extraReads.Load()),
+		OwnWaited:     r.sessionReads.waited.Load(),
+		OwnOnMaster:   r.sessionReads.master.Load(),
+	}
 	r.mu.Lock()
 	if r.discovery != nil {
 		st.MasterSought = r.discovery.since
@@ -70,9 +77,24 @@ func (r *Router) Stats() Stats {
 func (s *source) stats() SourceStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := SourceStats{Role: string(s.role), Address: s.name, Server: serverOf(s), Healthy: s.healthy, Standby: s.state.last.ReadOnly,
-		Lagging: s.lagging, Share: s.weight, Lag: s.state.lagBytes, LagTime: s.state.lagTime, Latency: s.state.last.Latency,
-		Failed: s.counts.failed.Load(), MovedHere: s.counts.moved.Load(), Slow: s.counts.slow.Load(), Frozen: s.conns.Abandoned(), ErrorAt: s.state.errAt, Pool: s.db.Stats()}
+	st := SourceStats{
+		Role:      string(s.role),
+		Address:   s.name,
+		Server:    serverOf(s),
+		Healthy:   s.healthy,
+		Standby:   s.state.last.ReadOnly,
+		Lagging:   s.lagging,
+		Share:     s.weight,
+		Lag:       s.state.lagBytes,
+		LagTime:   s.state.lagTime,
+		Latency:   s.state.last.Latency,
+		Failed:    s.counts.failed.Load(),
+		MovedHere: s.counts.moved.Load(),
+		Slow:      s.counts.slow.Load(),
+		Frozen:    s.conns.Abandoned(),
+		ErrorAt:   s.state.errAt,
+		Pool:      s.db.Stats(),
+	}
 	if s.state.err != nil {
 		st.LastError = redactIn(s.state.err.Error(), s.dsn)
 	}

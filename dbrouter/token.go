@@ -167,8 +167,8 @@ func (tr *tracker) stayOnReplica(t *topology, bound position.Position, b []byte)
 		if v.minPos == nil || v.Server == "" || hashOf(v.Server) != binary.BigEndian.Uint64(b[9:]) {
 			continue
 		}
-		if bound != nil && v.minPos.Covers(bound) || s.servers.several() ||
-			!tr.replica.CompareAndSwap(nil, s) && tr.replica.Load() != s {
+		if (bound != nil && v.minPos.Covers(bound)) || s.servers.several() ||
+			(!tr.replica.CompareAndSwap(nil, s) && tr.replica.Load() != s) {
 			return false
 		}
 		tr.lastServer.CompareAndSwap(nil, &serverRef{s, v.Server})
@@ -244,7 +244,8 @@ func (tr *tracker) token(ctx context.Context) (string, error) {
 
 // piece returns the main piece for the results of position, or "" if the session requires nothing.
 func (tr *tracker) piece(t *topology, at position.Position, ok bool) string {
-	now, identity := time.Now(), tr.r.clusterID.Load()
+	now := time.Now()
+	identity := tr.r.clusterID.Load()
 	pin := func(until time.Time) string { return sign(t.cfg.TokenKey, pieceHeader(kindPin, until, identity)) }
 	if !ok {
 		return pin(now.Add(min(t.cfg.TokenTTL, time.Minute) + time.Second)) // rounded up

@@ -212,8 +212,9 @@ func leastLagging(list []*source) *source {
 	}
 	best, found := list[0], of(list[0])
 	for _, s := range list[1:] {
-		if l := of(s); l.bytes < found.bytes || l.bytes == found.bytes && l.age < found.age {
-			best, found = s, l
+		if l := of(s); l.bytes < found.bytes || (l.bytes == found.bytes && l.age < found.age) {
+			best = s
+			found = l
 		}
 	}
 	return best

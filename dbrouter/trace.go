@@ -17,9 +17,11 @@ func (r *Router) logCall(ctx context.Context, t *topology, s *source, query stri
 	if !slow && !t.cfg.Trace {
 		return
 	}
-	level, message := slog.LevelInfo, "sql"
+	level := slog.LevelInfo
+	message := "sql"
 	if slow {
-		level, message = slog.LevelWarn, "slow query"
+		level = slog.LevelWarn
+		message = "slow query"
 	}
 	attrs := []slog.Attr{slog.String("query", query), slog.Duration("took", took)}
 	if s != nil {

@@ -119,7 +119,7 @@ func (tr *tracker) noteRead(s *source) {
 	case s.role == roleMaster:
 		tr.noteUnboundedRead()
 	case s.lastProbe.Load().minPos == nil:
-	case s.servers.several() || tr.replica.Load() != s && !tr.replica.CompareAndSwap(nil, s):
+	case s.servers.several() || (tr.replica.Load() != s && !tr.replica.CompareAndSwap(nil, s)):
 		tr.noteUnboundedRead() // the next read may run on another server
 	}
 }
@@ -154,7 +154,7 @@ func (tr *tracker) requirement() requirement {
 	if wrote := tr.lastWrite.Load(); wrote != 0 {
 		need.asOf = wrote + int64(lagMargin)
 	}
-	if until := tr.needPositionUntil.Load(); tr.openResults.Load() > 0 || until != 0 && time.Now().UnixNano() < until {
+	if until := tr.needPositionUntil.Load(); tr.openResults.Load() > 0 || (until != 0 && time.Now().UnixNano() < until) {
 		// No reported lag can satisfy this, so only a replica with a position qualifies.
 		need.asOf = math.MaxInt64
 	}
@@ -319,7 +319,7 @@ func (tr *tracker) probeReplica(ctx context.Context, last *source) *probeResult 
 		return nil
 	}
 	v, err := tr.r.freshProbe(last).wait(ctx)
-	if on := tr.lastServer.Load(); err != nil || v.minPos == nil || on != nil && on.server != v.Server {
+	if on := tr.lastServer.Load(); err != nil || v.minPos == nil || (on != nil && on.server != v.Server) {
 		return nil
 	}
 	return v

@@ -147,13 +147,14 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 		}
 		// SQLite's connections are not audited; its ROLLBACK fails if fn has ended the transaction.
 		ended := ignoreDone(tx.Rollback()) != nil && t.dialect == dialect.SQLite
-		if fault == FaultNone || !ended && audit.Clean() {
+		if fault == FaultNone || (!ended && audit.Clean()) {
 			return
 		}
 		if fault == FaultReadOnly {
 			t.master.dropIdle(t.cfg)
 		}
-		fault, err = FaultNone, &partialError{err}
+		fault = FaultNone
+		err = &partialError{err}
 	}()
 
 	if err := x.fn(tx); err != nil {

@@ -56,7 +56,8 @@ func (e *Elector) lockRefused(err error) {
 	if time.Since(e.degraded.refusedAt) >= e.cfg.TTL/2 {
 		err = nil
 	}
-	e.degraded.lock, e.degraded.refusedAt = err, time.Now()
+	e.degraded.lock = err
+	e.degraded.refusedAt = time.Now()
 }
 
 func (e *Elector) checkDegraded() error {

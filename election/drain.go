@@ -58,7 +58,8 @@ func (e *Elector) holdForRequests() bool {
 	if e.unfenced == nil || e.drain.total == 0 {
 		return false
 	}
-	d, now := &e.unfenced.drain, time.Now()
+	d := &e.unfenced.drain
+	now := time.Now()
 	d.endBy(now.Add(e.drain.total), e.wake)
 	if d.early == 0 && !d.paused {
 		d.paused = true

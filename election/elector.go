@@ -106,9 +106,15 @@ func New(cfg Config) (*Elector, error) {
 
 	cfg.DB = connbudget.BackgroundOf(cfg.DB) // Fences run in the caller's transaction.
 	e := &Elector{
-		cfg: cfg, dialect: d, clock: clock{start: time.Now()}, timeouts: timeouts{lease: cfg.TTL},
-		wakeup: make(chan struct{}, 1), events: make(chan core.Event, 64), quit: make(chan struct{}), changed: make(chan struct{}),
-		state: State{Reason: "not running yet"},
+		cfg:      cfg,
+		dialect:  d,
+		clock:    clock{start: time.Now()},
+		timeouts: timeouts{lease: cfg.TTL},
+		wakeup:   make(chan struct{}, 1),
+		events:   make(chan core.Event, 64),
+		quit:     make(chan struct{}),
+		changed:  make(chan struct{}),
+		state:    State{Reason: "not running yet"},
 	}
 	if cfg.DB != nil {
 		e.store = lease.New(cfg.DB, d, cfg.Name, cfg.TTL)
@@ -132,10 +138,16 @@ func (e *Elector) coreConfig(nonce string) core.Config {
 	// Jitter keeps the followers from polling in step.
 	poll += time.Duration(nonce[0]) * poll / 2 / 256
 	return core.Config{
-		TTL: ttl, Margin: ttl - e.timeouts.validity(), RenewInterval: e.cfg.TTL / 3,
-		PollInterval: poll, Stagger: ttl / 5, StableFor: e.cfg.StableFor,
-		Nonce: nonce, NonCandidate: e.cfg.NonCandidate,
-		Proven: e.cfg.EarlyLead == Proven, Quorum: e.cfg.Quorum,
+		TTL:           ttl,
+		Margin:        ttl - e.timeouts.validity(),
+		RenewInterval: e.cfg.TTL / 3,
+		PollInterval:  poll,
+		Stagger:       ttl / 5,
+		StableFor:     e.cfg.StableFor,
+		Nonce:         nonce,
+		NonCandidate:  e.cfg.NonCandidate,
+		Proven:        e.cfg.EarlyLead == Proven,
+		Quorum:        e.cfg.Quorum,
 	}
 }
 
@@ -236,7 +248,7 @@ func (e *Elector) post(ev core.Event) {
 // reads the clock itself, so it is right even if the loop is late.
 func (e *Elector) validLease() *heldLease {
 	t := e.held.Load()
-	if t == nil || !t.advisory && e.clock.now().ElapsedAsHolder(t.validFrom) >= e.timeouts.validity() {
+	if t == nil || (!t.advisory && e.clock.now().ElapsedAsHolder(t.validFrom) >= e.timeouts.validity()) {
 		return nil
 	}
 	return t

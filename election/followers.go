@@ -80,7 +80,8 @@ type introduction struct {
 
 // shareEarlyLead makes a leader track its followers, and a follower introduce itself once a term.
 func (l *loop) shareEarlyLead() {
-	e, s := l.e, l.status
+	e := l.e
+	s := l.status
 	if e.store == nil || e.dialect == dialect.SQLite { // There is no session lock.
 		return
 	}

@@ -79,7 +79,8 @@ func (e *Elector) serve(ctx context.Context, topic string, payload []byte) (resp
 	}
 	minTerm := binary.BigEndian.Uint64(payload)
 	e.mu.Lock()
-	s, fn := e.unfenced, e.handlers[topic]
+	s := e.unfenced
+	fn := e.handlers[topic]
 	if e.spanActive(s) && e.preparedLocked(s) && fn != nil && s.term >= minTerm {
 		e.running++
 	} else {
@@ -127,7 +128,8 @@ func (e *Elector) Forward(ctx context.Context, topic string, payload []byte) ([]
 			return nil, ErrClosed
 		}
 		e.mu.Lock()
-		s, changed := e.state, e.changed
+		s := e.state
+		changed := e.changed
 		e.mu.Unlock()
 		wait := 200 * time.Millisecond
 		if s.LeaderID != "" {

@@ -191,7 +191,8 @@ func (e *Elector) waitUntil(ctx context.Context, fn func() (bool, error)) error 
 	for {
 		e.mu.Lock()
 		ok, err := fn()
-		changed, done := e.changed, e.done
+		changed := e.changed
+		done := e.done
 		e.mu.Unlock()
 		switch {
 		case ok:

@@ -22,7 +22,8 @@ func (e *Elector) Inspect() inspect.Part {
 		return heldMutexes(ctx, e.cfg.DB, e.dialect, r)
 	}
 	return inspect.Part{
-		Owner: e, Stats: func() any { return e.Stats() },
+		Owner: e,
+		Stats: func() any { return e.Stats() },
 		Lists: map[string]inspect.List{"changes": {Read: changes}, "mutexes": {Read: mutexes, Shared: true}},
 	}
 }
@@ -38,23 +39,27 @@ type changeRow struct {
 // page lists the changes of leadership that the node self made or saw, newest first.
 func (h history) page(self string, r inspect.Request) (page inspect.Page) {
 	for i := len(h) - 1; i >= 0; i-- {
-		before, now := change{}, h[i]
+		before := change{}
+		now := h[i]
 		if i > 0 {
 			before = h[i-1]
 		} else if len(h) == maxHistory {
 			break // the state before it may have been dropped
 		}
 		row := changeRow{At: now.at, Term: now.Term, Reason: r.Redact(now.Reason)}
-		held, holds := before.LeaderID == self, now.LeaderID == self
+		held := before.LeaderID == self
+		holds := now.LeaderID == self
 		switch {
 		case holds && (!held || before.Term != now.Term):
 			row.Event = "took the lead"
 		case held && !holds:
-			row.Event, row.Term = "stopped leading", before.Term
+			row.Event = "stopped leading"
+			row.Term = before.Term
 		case before.LeaderID != "" && !now.Known:
 			row.Event = "lost track of the leader"
 		case now.LeaderID != "" && (now.LeaderID != before.LeaderID || now.Term != before.Term):
-			row.Event, row.Leader = "saw a leader", now.LeaderID
+			row.Event = "saw a leader"
+			row.Leader = now.LeaderID
 		default:
 			continue
 		}

@@ -51,7 +51,7 @@ func (e *Elector) runInSpan(ctx context.Context, s *span, unfenced bool, leave f
 	defer cancel(nil)
 	defer context.AfterFunc(s.ctx, func() { cancel(context.Cause(s.ctx)) })()
 	watched := leadContext{ctx, func() {
-		if t := e.validLease(); t == nil || t.term != s.term || unfenced && !t.unfenced {
+		if t := e.validLease(); t == nil || t.term != s.term || (unfenced && !t.unfenced) {
 			s.cancel(ErrNotLeader)
 			cancel(context.Cause(s.ctx))
 		}
@@ -120,7 +120,8 @@ func (e *Elector) enterSpan(ctx context.Context, unfenced, prepared bool) (s *sp
 		if prepared && !e.preparedLocked(s) {
 			s = nil
 		}
-		changed, done := e.changed, e.done
+		changed := e.changed
+		done := e.done
 		if s != nil && unfenced {
 			e.running++
 		}

@@ -59,13 +59,17 @@ func (k *locker) setGoal(goal core.LockGoal) {
 		e.stats.Pooler = false
 		e.mu.Unlock()
 	}
-	k.goal, k.gen, k.cancel = goal, gen, nil
+	k.goal = goal
+	k.gen = gen
+	k.cancel = nil
 	if goal == (core.LockGoal{}) || k.pooler.Load() {
 		return
 	}
 	ctx, cancel := context.WithCancel(connbudget.Housekeeping(k.l.ctx))
-	previous, done := k.done, make(chan struct{})
-	k.cancel, k.done = cancel, done
+	previous := k.done
+	done := make(chan struct{})
+	k.cancel = cancel
+	k.done = done
 	k.l.wg.Go(func() {
 		defer close(done)
 		if previous != nil {

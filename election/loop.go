@@ -112,7 +112,8 @@ func (l *loop) run(ctx context.Context) {
 			l.withdrawClaim()
 			return
 		case <-stopping:
-			stopping, l.stopping = nil, true
+			stopping = nil
+			l.stopping = true
 			deadline = time.After(2 * e.timeouts.lease)
 			l.handle(core.Tick{})
 		case ev := <-e.events:
@@ -185,7 +186,8 @@ func (l *loop) publishCandidacy() {
 	if l.tagged {
 		return
 	}
-	m, value := l.e.cfg.Members, ""
+	m := l.e.cfg.Members
+	value := ""
 	if l.e.cfg.NonCandidate {
 		value = "no"
 	} else if m.Tag(m.ID(), tagCandidate) != "no" {
@@ -209,8 +211,8 @@ func (l *loop) view() core.View {
 		fate := m.Fate(id)
 		x := core.Member{ID: id, Suspect: fate == "suspect" && id != v.Me}
 		switch {
-		case m.Tag(id, tagCandidate) == "no" || id == v.Me && (l.stopping || yields(m)):
-		case fate == "draining" || id == v.Me && l.e.draining.Load():
+		case m.Tag(id, tagCandidate) == "no" || (id == v.Me && (l.stopping || yields(m))):
+		case fate == "draining" || (id == v.Me && l.e.draining.Load()):
 			draining = append(draining, i)
 		case m.Tag(id, tagPaused) != "" && !l.outlastsPause(id):
 			paused = append(paused, i)
@@ -232,13 +234,14 @@ func (l *loop) view() core.View {
 	for _, i := range draining {
 		// Draining members still accept requests, which may need a leader or still run on it.
 		x := &v.Members[i]
-		x.Eligible = !eligible && len(paused) == 0 || x.ID == v.Me && l.e.holdForRequests()
+		x.Eligible = (!eligible && len(paused) == 0) || (x.ID == v.Me && l.e.holdForRequests())
 	}
 	if id := core.HolderID(l.m.Holder()); id != "" && id != v.Me {
 		if fate := m.Fate(id); fate == "dead" || fate == "left" {
 			v.GoneHolder = id
 		} else if l.duty.Covered(id) {
-			v.Spare, v.HolderHealthy = true, fate == "alive"
+			v.Spare = true
+			v.HolderHealthy = fate == "alive"
 		}
 	}
 	if lm, ok := l.m.(*core.Lease); ok {
@@ -300,7 +303,8 @@ func (l *loop) execute(a core.Action) {
 			ev := core.RenewResult{Outcome: core.Granted, Term: a.Term, Identity: id, Lock: a.Lock, Sent: sent}
 			switch {
 			case err != nil:
-				ev.Outcome, ev.Err = core.Failed, err.Error()
+				ev.Outcome = core.Failed
+				ev.Err = err.Error()
 			case !ok:
 				ev.Outcome = core.Lost
 			}
@@ -322,7 +326,8 @@ func (l *loop) execute(a core.Action) {
 	case core.Nominate:
 		l.nominations.Go(func() { e.nominate(l.ctx, a.To, a.Term) })
 	case core.Claim:
-		l.claim, l.claimPublished = a.Term, false
+		l.claim = a.Term
+		l.claimPublished = false
 	}
 }
 
@@ -384,7 +389,8 @@ func (l *loop) publishClaim() {
 
 func (l *loop) withdrawClaim() {
 	if l.advisory != nil && l.claim != 0 {
-		l.claim, l.claimPublished = 0, false
+		l.claim = 0
+		l.claimPublished = false
 		l.publishClaim()
 	}
 }
@@ -454,26 +460,31 @@ func (l *loop) updateSpansLocked(s core.Status) (changed bool) {
 	e := l.e
 	if u := e.unfenced; u != nil && (!s.Unfenced || s.HeldTerm != u.term) {
 		u.cancel(ErrNotLeader)
-		e.unfenced, changed = nil, true
+		e.unfenced = nil
+		changed = true
 	}
 	if f := e.fenced; f != nil && s.HeldTerm != f.term {
 		f.cancel(ErrNotLeader)
-		e.fenced, changed = nil, true
+		e.fenced = nil
+		changed = true
 		e.stats.TermsLost++
 	}
 	for _, x := range []**span{&e.fenced, &e.unfenced} {
 		// A span is cancelled if its lease looks expired just before a timely renewal is published.
 		// The term continues then, in a new span.
 		if *x != nil && (*x).ctx.Err() != nil && e.validLease() != nil {
-			*x, changed = newSpan(s.HeldTerm), true
+			*x = newSpan(s.HeldTerm)
+			changed = true
 		}
 	}
 	if s.HeldTerm != 0 && e.fenced == nil && e.validLease() != nil {
-		e.fenced, changed = newSpan(s.HeldTerm), true
+		e.fenced = newSpan(s.HeldTerm)
+		changed = true
 		e.stats.TermsWon++
 	}
 	if s.HeldTerm != 0 && s.Unfenced && e.unfenced == nil && e.fenced != nil {
-		e.unfenced, changed = newSpan(s.HeldTerm), true
+		e.unfenced = newSpan(s.HeldTerm)
+		changed = true
 	}
 	return changed
 }

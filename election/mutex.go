@@ -175,7 +175,8 @@ func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 
 // warning returns the value of degraded after an acquisition.
 func (m *Mutex) warning(g *lease.Grant) *finding {
-	err, remedy := g.PoolErr, poolRemedy
+	err := g.PoolErr
+	remedy := poolRemedy
 	if err == nil && g.SweepErr != nil {
 		err = fmt.Errorf("delete unused mutexes: %w", g.SweepErr)
 		remedy = "grant DELETE on nines_lease_beats and nines_lease_terms"

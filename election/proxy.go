@@ -103,10 +103,13 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 		panic(fmt.Sprintf("election: a second Proxy named %q: give each its own ProxyOptions.Name", o.Name))
 	}
 	p := &Proxy{
-		elector: e, handler: handler, timeout: timeout,
+		elector: e,
+		handler: handler,
+		timeout: timeout,
 		client: linkhttp.Client{
-			Prefix: "election", Peer: "leader",
-			Log: &linkhttp.Log{Logger: e.cfg.Logger.With("election", e.cfg.Name)},
+			Prefix: "election",
+			Peer:   "leader",
+			Log:    &linkhttp.Log{Logger: e.cfg.Logger.With("election", e.cfg.Name)},
 		},
 		// An election's name has no spaces, so no other topic is the same.
 		streams: stream.New(e.cfg.Members, e.topic()+" proxy "+o.Name),
@@ -164,10 +167,13 @@ var errNoProxy = errors.New("the leader does not accept forwarded requests: " +
 // deliver offers the request to each leader that it learns of, until one accepts it. If it returns
 // an error, the request has not run and nothing has been written.
 func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
-	e, deadline := p.elector, time.Now().Add(p.timeout)
+	e := p.elector
+	deadline := time.Now().Add(p.timeout)
 	for try := 0; ; try++ {
 		e.mu.Lock()
-		s, changed, done := e.state, e.changed, e.done
+		s := e.state
+		changed := e.changed
+		done := e.done
 		e.mu.Unlock()
 		err := ErrNoLeader
 		switch {
@@ -179,7 +185,7 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 			if err = p.probe(r.Context(), s.LeaderID, deadline); err == nil {
 				err = p.client.Forward(w, r, p.streams.Dial(s.LeaderID), s.Term)
 			}
-			if err == nil || errors.Is(err, errNoProxy) && e.State().LeaderID == s.LeaderID {
+			if err == nil || (errors.Is(err, errNoProxy) && e.State().LeaderID == s.LeaderID) {
 				return err
 			}
 		}
@@ -237,9 +243,14 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 // Stats returns a snapshot.
 func (p *Proxy) Stats() ProxyStats {
 	return ProxyStats{
-		Waiting: int(p.waiting.Load()), Streams: p.streams.Len(),
-		Served: p.served.Load(), Forwarded: p.client.Forwarded.Load(), Waited: p.waited.Load(),
-		Rejected: p.rejected.Load(), Failed: p.client.Failed.Load(), Interrupted: p.interrupted.Load(),
+		Waiting:     int(p.waiting.Load()),
+		Streams:     p.streams.Len(),
+		Served:      p.served.Load(),
+		Forwarded:   p.client.Forwarded.Load(),
+		Waited:      p.waited.Load(),
+		Rejected:    p.rejected.Load(),
+		Failed:      p.client.Failed.Load(),
+		Interrupted: p.interrupted.Load(),
 	}
 }
 

@@ -134,7 +134,8 @@ func (w *leaderResponse) interrupt(cancel context.CancelCauseFunc) {
 		return
 	}
 	w.proxy.interrupted.Add(1)
-	w.interrupted, w.truncated = true, w.started
+	w.interrupted = true
+	w.truncated = w.started
 	time.AfterFunc(linkhttp.CutoffDelay, w.cutOff)
 }
 
@@ -144,14 +145,16 @@ func (w *leaderResponse) cutOff() {
 	if w.released {
 		return
 	}
-	w.cut, w.truncated = true, true
+	w.cut = true
+	w.truncated = true
 	if w.from.Conn != nil {
 		_ = w.from.Conn.Close()
 		return
 	}
 	// The handler may be blocked by a client that neither reads nor writes.
 	control, past := http.NewResponseController(w.ResponseWriter), time.Unix(1, 0)
-	_, _ = control.SetReadDeadline(past), control.SetWriteDeadline(past)
+	_ = control.SetReadDeadline(past)
+	_ = control.SetWriteDeadline(past)
 }
 
 func (w *leaderResponse) release() {
@@ -188,13 +191,14 @@ func (w *leaderResponse) sendInterrupted() {
 // an error if the response was cut off.
 func (w *leaderResponse) begin(status int, flush bool) error {
 	w.mu.Lock()
-	first, cut := !w.started && !w.released, w.cut
+	first := !w.started && !w.released
+	cut := w.cut
 	w.started = true
 	w.passedOn = w.passedOn || !cut || status != 0
 	if first {
 		w.kind, w.onFlush = w.classifier.Kinds(w.Header())
 	}
-	endless := w.kind != inflight.Ordinary || flush && w.onFlush != inflight.Ordinary
+	endless := w.kind != inflight.Ordinary || (flush && w.onFlush != inflight.Ordinary)
 	w.mu.Unlock()
 	if endless {
 		w.markStream()

@@ -28,7 +28,10 @@ func (e *Elector) State() State {
 }
 
 func (s State) lapsed() State {
-	s.Leading, s.Known, s.LeaderID, s.Reason = false, false, "", "the lease was not renewed in time"
+	s.Leading = false
+	s.Known = false
+	s.LeaderID = ""
+	s.Reason = "the lease was not renewed in time"
 	return s
 }
 
@@ -40,10 +43,13 @@ func (e *Elector) Watch(ctx context.Context) iter.Seq[State] {
 		first := true
 		for {
 			e.mu.Lock()
-			s, changed, done := e.state, e.changed, e.done
+			s := e.state
+			changed := e.changed
+			done := e.done
 			e.mu.Unlock()
 			if first || s != last {
-				last, first = s, false
+				last = s
+				first = false
 				if ctx.Err() != nil || !yield(s) {
 					return
 				}

@@ -42,8 +42,12 @@ func (e *Elector) Stats() Stats {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	st := e.stats
-	st.Name, st.State, st.Running, st.Fault = e.cfg.Name, s, e.running, e.fault
-	st.Fenced, st.Unfenced = e.fenced != nil, e.unfenced != nil
+	st.Name = e.cfg.Name
+	st.State = s
+	st.Running = e.running
+	st.Fault = e.fault
+	st.Fenced = e.fenced != nil
+	st.Unfenced = e.unfenced != nil
 	st.Preparing = st.Fenced && e.preparations > 0 && !e.preparedLocked(e.unfenced)
 	return st
 }
@@ -52,7 +56,8 @@ func (l *loop) count(ev core.Event) {
 	e := l.e
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	st, fault := &e.stats, ""
+	st := &e.stats
+	fault := ""
 	switch ev := ev.(type) {
 	case core.PollResult:
 		st.Looks++

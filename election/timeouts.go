@@ -22,7 +22,8 @@ func init() {
 	stretch.Register(func(e *Elector) {
 		e.timeouts = timeouts{lease: stretch.Timeout, least: stretch.Timeout}
 		if e.store != nil {
-			e.store.TTL, e.store.MinTimeout = stretch.Timeout, stretch.Timeout
+			e.store.TTL = stretch.Timeout
+			e.store.MinTimeout = stretch.Timeout
 		}
 	})
 	// The lease of a stretched Mutex still expires after MutexOptions.TTL.

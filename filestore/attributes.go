@@ -17,9 +17,13 @@ func (o Object) Filename() string {
 // Attributes returns options that give another object the type, headers and metadata of o.
 func (o Object) Attributes() *PutOptions {
 	return &PutOptions{
-		ContentType: o.ContentType, Metadata: maps.Clone(o.Metadata),
-		CacheControl: o.CacheControl, ContentDisposition: o.ContentDisposition,
-		ContentEncoding: o.ContentEncoding, ContentLanguage: o.ContentLanguage, Expires: o.Expires,
+		ContentType:        o.ContentType,
+		Metadata:           maps.Clone(o.Metadata),
+		CacheControl:       o.CacheControl,
+		ContentDisposition: o.ContentDisposition,
+		ContentEncoding:    o.ContentEncoding,
+		ContentLanguage:    o.ContentLanguage,
+		Expires:            o.Expires,
 	}
 }
 
@@ -27,9 +31,14 @@ func (o Object) Attributes() *PutOptions {
 // drivers, which fill in the other fields.
 func (o *PutOptions) Object(key string) Object {
 	return Object{
-		Key: key, ContentType: o.ContentType, Metadata: maps.Clone(o.Metadata),
-		CacheControl: o.CacheControl, ContentDisposition: o.ContentDisposition,
-		ContentEncoding: o.ContentEncoding, ContentLanguage: o.ContentLanguage, Expires: o.Expires,
+		Key:                key,
+		ContentType:        o.ContentType,
+		Metadata:           maps.Clone(o.Metadata),
+		CacheControl:       o.CacheControl,
+		ContentDisposition: o.ContentDisposition,
+		ContentEncoding:    o.ContentEncoding,
+		ContentLanguage:    o.ContentLanguage,
+		Expires:            o.Expires,
 	}
 }
 

@@ -21,7 +21,8 @@ type collisions struct {
 // await waits until no other worker is copying a similar key, and holds the others back until
 // release is called. Of two concurrent writes, neither would see that it replaces an object.
 func (c *collisions) await(key string) (release func()) {
-	folded, done := foldKey(key), make(chan struct{})
+	folded := foldKey(key)
+	done := make(chan struct{})
 	for {
 		other, busy := c.inFlight.LoadOrStore(folded, done)
 		if !busy {
@@ -57,7 +58,8 @@ func (c *copyJob) checkCollisions(ctx context.Context) error {
 		if last == "" || last == listed.Key {
 			continue
 		}
-		equal, exists := false, false
+		equal := false
+		exists := false
 		o, err := c.from.Stat(ctx, listed.Key)
 		if err == nil {
 			equal, exists, err = c.compare(ctx, o)

@@ -114,7 +114,7 @@ type copyJob struct {
 
 func (c *copyJob) check() error {
 	var errs []error
-	if c.from == nil || c.to == nil && !c.verify {
+	if c.from == nil || (c.to == nil && !c.verify) {
 		errs = append(errs, errors.New("from and to are both needed"))
 	} else if c.from == c.to {
 		errs = append(errs, errors.New("from and to are one store: use Store.Copy for keys of one"))
@@ -208,7 +208,7 @@ func (c *copyJob) work(ctx context.Context) error {
 		return err
 	}
 	// Without Delete, a Copy that has changed nothing spends no request on the record.
-	complete := c.extra.Load() == 0 || c.opts.Delete && c.failed.Load() == 0
+	complete := c.extra.Load() == 0 || (c.opts.Delete && c.failed.Load() == 0)
 	if listsBoth && !c.opts.DryRun && complete && (c.opts.Delete || c.copied.Load() > 0) {
 		readOrigin(ctx, c.from, c.to, c.opts.Prefix).record(ctx, c.to, c.opts.Prefix)
 	}
@@ -289,8 +289,14 @@ func (c *copyJob) reportProgress(done <-chan struct{}) {
 
 func (c *copyJob) progress() CopyProgress {
 	p := CopyProgress{
-		Objects: c.objects.Load(), Bytes: c.bytes.Load(), Counted: c.counted.Load(), Extra: c.extra.Load(),
-		Copied: c.copied.Load(), Skipped: c.skipped.Load(), Failed: c.failed.Load(), Elapsed: time.Since(c.began),
+		Objects: c.objects.Load(),
+		Bytes:   c.bytes.Load(),
+		Counted: c.counted.Load(),
+		Extra:   c.extra.Load(),
+		Copied:  c.copied.Load(),
+		Skipped: c.skipped.Load(),
+		Failed:  c.failed.Load(),
+		Elapsed: time.Since(c.began),
 	}
 	p.TotalObjects, p.TotalBytes = max(c.total.Load(), p.Objects), max(c.totalBytes.Load(), p.Bytes)
 	return p
@@ -399,7 +405,7 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 		c.collisions.noteReplaced(o.Key)
 	}
 	sum := content.sum()
-	if put.Size != o.Size || put.SHA256 != nil && !bytes.Equal(put.SHA256, sum) {
+	if put.Size != o.Size || (put.SHA256 != nil && !bytes.Equal(put.SHA256, sum)) {
 		return false, fmt.Errorf("%w: the target has %d bytes with checksum %x, the source %d with %x", ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
 	}
 	if !c.opts.NoVerify {

@@ -16,7 +16,8 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 	lookalikes := map[fingerprint][]string{}
 	next, stop := iter.Pull2(c.list(ctx))
 	defer stop()
-	source, more := Object{}, true
+	source := Object{}
+	more := true
 	var kept, listed int64 // objects of the source: those that the target has too, and all so far
 	advance := func() (err error) {
 		if source, err, more = next(); more && err == nil {
@@ -132,7 +133,8 @@ func (c *copyJob) deleteObstacles(ctx context.Context, extras []string) (rest []
 	}
 	// Both maps have the folded names of the extras and their folders. They tell whether the
 	// source has a file, or a folder, of that name.
-	isFile, isFolder := map[string]bool{}, map[string]bool{}
+	isFile := map[string]bool{}
+	isFolder := map[string]bool{}
 	for _, key := range extras {
 		for name := range withParents(foldKey(key)) {
 			isFile[name] = false

@@ -161,8 +161,17 @@ func (f *File) open(offset, length int64) (*reader, error) {
 		end = offset + min(length, end-offset)
 	}
 	return &reader{
-		ctx: f.ctx, driver: f.s.driver, key: f.o.Key, version: f.o.Version, size: f.o.Size, count: &f.s.bytesOut,
-		snapshot: snapshot, start: offset, pos: offset, end: end, body: snapshot.Open(offset, end),
+		ctx:      f.ctx,
+		driver:   f.s.driver,
+		key:      f.o.Key,
+		version:  f.o.Version,
+		size:     f.o.Size,
+		count:    &f.s.bytesOut,
+		snapshot: snapshot,
+		start:    offset,
+		pos:      offset,
+		end:      end,
+		body:     snapshot.Open(offset, end),
 	}, nil
 }
 
@@ -199,7 +208,8 @@ func (s *section) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	n, err := s.f.readOpen(b[:min(int64(len(b)), s.left)])
-	s.pos, s.left = s.pos+int64(n), s.left-int64(n)
+	s.pos = s.pos + int64(n)
+	s.left = s.left - int64(n)
 	return n, err
 }
 
@@ -210,7 +220,8 @@ func (s *section) WriteTo(w io.Writer) (written int64, err error) {
 		}
 		want := min(s.left, s.f.r.end-s.pos)
 		n, err := s.f.r.writeTo(w, want)
-		written, s.pos, s.left = written+n, s.pos+n, s.left-n
+		written, s.pos = written+n, s.pos+n
+		s.left = s.left - n
 		if err != nil || n < want {
 			return written, cmp.Or(err, io.ErrUnexpectedEOF)
 		}
@@ -230,7 +241,8 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 		return 0, &fs.PathError{Op: "seek", Path: f.o.Key, Err: fs.ErrInvalid}
 	}
 	if offset != f.pos {
-		f.pos, f.window = offset, 0
+		f.pos = offset
+		f.window = 0
 		if offset > 0 && f.lazy {
 			f.window = firstWindow
 		}
@@ -274,7 +286,8 @@ func (f *File) Close() error {
 	if f.closed {
 		return fs.ErrClosed
 	}
-	f.closed, f.ahead = true, nil
+	f.closed = true
+	f.ahead = nil
 	f.snapshot.Store(nil)
 	return f.release()
 }

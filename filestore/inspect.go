@@ -134,7 +134,8 @@ func (e *recentErrors) list(_ context.Context, r inspect.Request) (page inspect.
 		if key <= string(r.After) {
 			continue
 		}
-		call.Key, call.Error = r.Redact(call.Key), r.Redact(call.Error)
+		call.Key = r.Redact(call.Key)
+		call.Error = r.Redact(call.Error)
 		if !page.Add(r.Limit, key, call) {
 			break
 		}

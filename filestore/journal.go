@@ -61,7 +61,8 @@ const journalEntrySize = 8 + 16
 
 // read loads the entries. It runs before any other use of them.
 func (j *journal) read(ctx context.Context) {
-	j.entries, j.saveAt = map[[8]byte]journalEntry{}, time.Now().Add(journalInterval)
+	j.entries = map[[8]byte]journalEntry{}
+	j.saveAt = time.Now().Add(journalInterval)
 	r, _, err := j.target.Get(ctx, journalName, &GetOptions{})
 	if err != nil {
 		return
@@ -79,7 +80,8 @@ func (j *journal) has(ctx context.Context, source, target Object) bool {
 		return false
 	}
 	j.load.Do(func() { j.read(ctx) })
-	key, pair := journalKey(source.Key), pairOf(source, target)
+	key := journalKey(source.Key)
+	pair := pairOf(source, target)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.entries[key].pair != pair {
@@ -96,7 +98,8 @@ func (j *journal) note(ctx context.Context, source, target Object, equal bool) {
 		return
 	}
 	j.load.Do(func() { j.read(ctx) })
-	key, pair := journalKey(source.Key), pairOf(source, target)
+	key := journalKey(source.Key)
+	pair := pairOf(source, target)
 	j.mu.Lock()
 	j.changed = j.changed || (j.entries[key].pair == pair) != equal
 	delete(j.entries, key)

@@ -98,7 +98,7 @@ func slashed(name string) string { return strings.ReplaceAll(name, `\`, "/") }
 func (s *Store) checkPrefix(prefix string) error {
 	name := prefix + "x"
 	if s.checkConfined(name) != nil ||
-		s.mayFold(prefix) && (s.checkConfined(slashed(name)) != nil || climbs(prefix)) {
+		(s.mayFold(prefix) && (s.checkConfined(slashed(name)) != nil || climbs(prefix))) {
 		return unconfined(prefix)
 	}
 	return nil

@@ -35,7 +35,7 @@ func (s *Store) Move(ctx context.Context, from, to string) error {
 	}
 	old, err := s.current(ctx, to)
 	distinct := errors.Is(err, fs.ErrNotExist) ||
-		err == nil && (old.Size != src.Size || !old.Modified.Equal(src.Modified))
+		(err == nil && (old.Size != src.Size || !old.Modified.Equal(src.Modified)))
 	if !distinct || foldKey(from) == foldKey(to) { // A cache may be stale for one of two spellings.
 		return s.moveWithSpare(ctx, from, to, src, old)
 	}
@@ -101,9 +101,9 @@ func (s *Store) copyConfirmed(ctx context.Context, from, to string, src, old Obj
 	}
 	dst, err := s.current(ctx, to)
 	differs := dst.Size != src.Size ||
-		dst.SHA256 != nil && src.SHA256 != nil && !bytes.Equal(dst.SHA256, src.SHA256)
+		(dst.SHA256 != nil && src.SHA256 != nil && !bytes.Equal(dst.SHA256, src.SHA256))
 	overwritten := dst.Version != old.Version && dst.Version != copied.Version
-	if errors.Is(err, fs.ErrNotExist) || err == nil && differs && !overwritten {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && differs && !overwritten) {
 		err = fmt.Errorf("it is kept, because the copy that the storage confirmed is not at %q", to)
 	}
 	return dst, s.end("move", from, err)

@@ -113,7 +113,8 @@ func (s *Store) checkParts(parts []Object) (size int64, err error) {
 		if p.Version == "" {
 			return 0, fmt.Errorf("the part %q has no Version: give the result of Put or List", p.Key)
 		}
-		least, most := max(parts[0].Size, limits.MinPart), min(parts[0].Size, limits.MaxPart)
+		least := max(parts[0].Size, limits.MinPart)
+		most := min(parts[0].Size, limits.MaxPart)
 		if i == len(parts)-1 {
 			least = 1
 		}

@@ -113,7 +113,9 @@ func (o *SignOptions) complete(key string) (*SignOptions, error) {
 		if o.Filename != "" {
 			full.Filename = o.Filename
 		}
-		full.ContentType, full.Inline, full.Size = o.ContentType, o.Inline, o.Size
+		full.ContentType = o.ContentType
+		full.Inline = o.Inline
+		full.Size = o.Size
 	}
 	var errs []error
 	if full.TTL < time.Second || full.TTL > maxTTL {
@@ -122,7 +124,7 @@ func (o *SignOptions) complete(key string) (*SignOptions, error) {
 	if full.Method != "GET" && full.Method != "PUT" {
 		errs = append(errs, fmt.Errorf("SignOptions.Method is %q: use GET or PUT", full.Method))
 	}
-	if full.Size < 0 || full.Size > 0 && full.Method != "PUT" {
+	if full.Size < 0 || (full.Size > 0 && full.Method != "PUT") {
 		errs = append(errs, fmt.Errorf("SignOptions.Size is %d: give the length of a PUT, or 0", full.Size))
 	}
 	errs = append(errs, checkHeader("SignOptions.ContentType", full.ContentType, maxHeader))

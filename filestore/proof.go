@@ -225,8 +225,12 @@ func NewProof(cfg ProofConfig) (*Proof, error) {
 		return nil, err
 	}
 	return &Proof{
-		cfg: cfg, timeouts: defaultTimeouts, wake: make(chan struct{}, 1),
-		peers: map[string]*peerState{}, verdicts: map[string]verdict{}, storageErr: errNotProbed,
+		cfg:        cfg,
+		timeouts:   defaultTimeouts,
+		wake:       make(chan struct{}, 1),
+		peers:      map[string]*peerState{},
+		verdicts:   map[string]verdict{},
+		storageErr: errNotProbed,
 	}, nil
 }
 

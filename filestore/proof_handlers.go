@@ -56,7 +56,7 @@ func (p *Proof) diagnoseReadError(ctx context.Context, err error) error {
 		p.mu.Unlock()
 		b, idErr := p.cfg.Store.read(ctx, storeIDKey)
 		switch {
-		case known == "" || idErr == nil && string(b) == known:
+		case known == "" || (idErr == nil && string(b) == known):
 			return nil
 		case idErr == nil || errors.Is(idErr, fs.ErrNotExist):
 			err = fmt.Errorf("%w: the store lost its ID", ErrNotShared)
@@ -65,7 +65,8 @@ func (p *Proof) diagnoseReadError(ctx context.Context, err error) error {
 		}
 	}
 	p.mu.Lock()
-	p.lastIDCheck, p.lastWriteCheck = time.Time{}, time.Time{}
+	p.lastIDCheck = time.Time{}
+	p.lastWriteCheck = time.Time{}
 	p.mu.Unlock()
 	wake.Send(p.wake)
 	return err

@@ -29,7 +29,7 @@ func (p *Proof) Check(context.Context) error {
 		return ErrClosed
 	}
 	fault := p.storageFaultLocked()
-	if p.wrongStore != nil || fault == nil && !p.firstRoundDone {
+	if p.wrongStore != nil || (fault == nil && !p.firstRoundDone) {
 		return health.Failure(cmp.Or(p.wrongStore, errNotProbed), remedyShared)
 	}
 	var warning error
@@ -57,7 +57,8 @@ func (p *Proof) establishLocked() {
 	if p.established || p.wrongStore != nil {
 		return
 	}
-	confirmed, stale := p.storeID != "", false
+	confirmed := p.storeID != ""
+	stale := false
 	for id, peer := range p.peers {
 		if p.disagreementLocked(id, peer) != nil || p.awaitsPeerLocked(id, peer) {
 			return
@@ -72,7 +73,8 @@ func (p *Proof) establishLocked() {
 // or for the probes to decide about a stale cache on either side. All waits time out, so that a
 // silent peer cannot keep the node unready.
 func (p *Proof) awaitsPeerLocked(id string, peer *peerState) bool {
-	v, staleWait := p.verdicts[id], p.timeouts.stale+p.timeouts.verdict
+	v := p.verdicts[id]
+	staleWait := p.timeouts.stale + p.timeouts.verdict
 	switch {
 	case p.passiveLocked():
 		return v.code != verdictShared && time.Since(peer.firstSeen) < p.timeouts.firstResponse
@@ -116,7 +118,8 @@ func (p *Proof) atFaultLocked(id string) bool {
 	if p.cfg.Cluster.Tag(id, establishedTag) == "" {
 		return false
 	}
-	agreeing, disagreeing := 1, 0 // This node votes for itself.
+	agreeing := 1
+	disagreeing := 0 // This node votes for itself.
 	for other, peer := range p.peers {
 		switch {
 		case p.cfg.Cluster.Tag(other, establishedTag) == "":

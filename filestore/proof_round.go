@@ -76,7 +76,8 @@ func (p *Proof) announce() {
 	if err != nil && !p.announceFailed {
 		p.cfg.Logger.Warn("file store: cannot announce the verification to other members", "err", err)
 	}
-	p.announced, p.announceFailed = err == nil, err != nil
+	p.announced = err == nil
+	p.announceFailed = err != nil
 }
 
 // checkLocal tests this node's access to the store. It reads the store ID often, because that is
@@ -94,7 +95,8 @@ func (p *Proof) checkLocal(ctx context.Context, alive []string) error {
 			return err
 		}
 		p.mu.Lock()
-		p.lastIDCheck, p.wrongStore = time.Now(), nil
+		p.lastIDCheck = time.Now()
+		p.wrongStore = nil
 		p.mu.Unlock()
 	}
 	if writeDue {
@@ -136,7 +138,8 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	known := p.storeID
 	p.mu.Unlock()
 	if _, ok := p.cfg.Cluster.(serving.ChangingStore); ok {
-		known, alive = "", nil // The default store of package ha is no mount, so only probes judge it.
+		known = ""
+		alive = nil // The default store of package ha is no mount, so only probes judge it.
 	}
 	b, err := p.cfg.Store.read(ctx, storeIDKey)
 	if errors.Is(err, fs.ErrNotExist) {

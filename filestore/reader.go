@@ -57,8 +57,16 @@ func openReader(ctx context.Context, d Driver, key string, opts *GetOptions, cou
 		return nil, Object{}, err
 	}
 	r := &reader{
-		ctx: ctx, driver: d, key: key, version: o.Version, size: o.Size, count: count,
-		start: opts.Offset, pos: opts.Offset, end: max(o.Size, opts.Offset), body: body,
+		ctx:     ctx,
+		driver:  d,
+		key:     key,
+		version: o.Version,
+		size:    o.Size,
+		count:   count,
+		start:   opts.Offset,
+		pos:     opts.Offset,
+		end:     max(o.Size, opts.Offset),
+		body:    body,
 	}
 	if opts.Length > 0 {
 		r.end = min(r.end, opts.Offset+opts.Length)
@@ -159,7 +167,8 @@ func (r *reader) requestRest() (body io.ReadCloser, changed bool, err error) {
 // replace closes body and puts next in its place, unless the reader is closed.
 func (r *reader) replace(next io.ReadCloser) bool {
 	r.mu.Lock()
-	old, closed := r.body, r.closed
+	old := r.body
+	closed := r.closed
 	if !closed {
 		r.body = next
 	}
@@ -196,9 +205,11 @@ func (r *reader) moveTo(offset int64) bool {
 
 	// A wrapper may have read a header from the library's own reader, so that one moves by a
 	// distance. Other readers need to support only io.SeekStart.
-	distance, whence := offset-r.start, io.SeekStart
+	distance := offset - r.start
+	whence := io.SeekStart
 	if _, own := r.body.(transfer.Sender); own {
-		distance, whence = offset-r.pos, io.SeekCurrent
+		distance = offset - r.pos
+		whence = io.SeekCurrent
 	}
 	if _, err := seeker.Seek(distance, whence); err != nil {
 		return false

@@ -87,7 +87,8 @@ func (r *removal) pass(ctx context.Context) error {
 			err = r.omitted.fail(ctx, r.s, o.Key, errStillListed)
 		case d.attempts > 0 || takeNew || isBelow(previous, o.Key):
 			if batch = append(batch, d); len(batch) == removeBatch {
-				err, batch = r.delete(ctx, batch), nil
+				err = r.delete(ctx, batch)
+				batch = nil
 			}
 		}
 		if err != nil {

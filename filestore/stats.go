@@ -25,9 +25,20 @@ type Stats struct {
 // Stats returns the current counters.
 func (s *Store) Stats() Stats {
 	return Stats{
-		Puts: s.puts.Load(), Gets: s.gets.Load(), Stats: s.stats.Load(), Deletes: s.deletes.Load(), Lists: s.lists.Load(),
-		Appends: s.appends.Load(), Copies: s.copies.Load(), Failures: s.failures.Load(), BytesIn: s.bytesIn.Load(), BytesOut: s.bytesOut.Load(),
-		PutTime: time.Duration(s.putTime.Load()), GetTime: time.Duration(s.getTime.Load()), Capabilities: s.driver.Capabilities(),
-		StoredBytes: s.usage().Stored, UnusedBytes: s.usage().Unused,
+		Puts:         s.puts.Load(),
+		Gets:         s.gets.Load(),
+		Stats:        s.stats.Load(),
+		Deletes:      s.deletes.Load(),
+		Lists:        s.lists.Load(),
+		Appends:      s.appends.Load(),
+		Copies:       s.copies.Load(),
+		Failures:     s.failures.Load(),
+		BytesIn:      s.bytesIn.Load(),
+		BytesOut:     s.bytesOut.Load(),
+		PutTime:      time.Duration(s.putTime.Load()),
+		GetTime:      time.Duration(s.getTime.Load()),
+		Capabilities: s.driver.Capabilities(),
+		StoredBytes:  s.usage().Stored,
+		UnusedBytes:  s.usage().Unused,
 	}
 }

@@ -207,7 +207,7 @@ func (s *Store) checkStorage(ctx context.Context) error {
 		return ErrClosed
 	}
 	c, last := s.driver.Capabilities(), s.checked.Load()
-	if c.ReadOnly || c.RetainsProbes && last != nil && time.Since(*last) < retainedInterval {
+	if c.ReadOnly || (c.RetainsProbes && last != nil && time.Since(*last) < retainedInterval) {
 		return s.checkReadable(ctx)
 	}
 	key := Reserved + "check/" + newID()

@@ -240,8 +240,12 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 	links := &cluster.SQLLinks{DB: a.db, Only: o.ClusterAddr == "", Listener: o.Listener}
 	discovery := cluster.SQLDiscovery(a.db)
 	cfg := cluster.Config{
-		ClusterName: name, Discovery: discovery, BindAddr: o.ClusterAddr,
-		SQLLinks: links, Single: o.NoLinks, Logger: a.log,
+		ClusterName: name,
+		Discovery:   discovery,
+		BindAddr:    o.ClusterAddr,
+		SQLLinks:    links,
+		Single:      o.NoLinks,
+		Logger:      a.log,
 	}
 
 	if o.ClusterKey != "" {

@@ -262,7 +262,12 @@ func (s *attemptSet) stats(queues []string) (room map[string]int64, running []Ru
 	}
 	for _, e := range s.running {
 		running = append(running, RunningInfo{
-			ID: e.id, Kind: e.kind, Queue: e.queue, Attempt: e.counted(), Since: e.began, Stuck: e.stuck(),
+			ID:      e.id,
+			Kind:    e.kind,
+			Queue:   e.queue,
+			Attempt: e.counted(),
+			Since:   e.began,
+			Stuck:   e.stuck(),
 		})
 	}
 	s.mu.Unlock()

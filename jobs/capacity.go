@@ -25,7 +25,8 @@ func (r *statsReader) checkCapacity(ctx context.Context, s *snapshot) {
 	if s.connLimit = last.connLimit; s.connLimit == 0 {
 		s.connLimit = r.store.Reports().ConnectionLimit(ctx)
 	}
-	workers, nodes := 0, 0
+	workers := 0
+	nodes := 0
 	for _, queue := range queues {
 		workers += min(r.workers.limits()[queue], 1<<20)
 	}

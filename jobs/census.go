@@ -41,15 +41,18 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 	if err != nil || whole || !c.running || 4*countOpen(turns) > len(turns) || time.Now().Before(s.next) {
 		return turns, whole, err
 	}
-	began, changes := time.Now(), c.changes.Load()
+	began := time.Now()
+	changes := c.changes.Load()
 	newestID, err := c.store.Tenants().NewestID(ctx)
 	if err == nil {
 		turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.yielding.keeps(queue, c.kinds), maxCensus, c.times.census)
 	}
 	took := time.Since(began)
 	*s = census{
-		newestID: newestID, changes: changes,
-		expires: time.Now().Add(min(20*took, c.poll)), next: began.Add(5 * took),
+		newestID: newestID,
+		changes:  changes,
+		expires:  time.Now().Add(min(20*took, c.poll)),
+		next:     began.Add(5 * took),
 	}
 	if open := countOpen(turns); err == nil && whole && open <= maxTurns && len(turns)-open >= minCensus {
 		s.opens = map[string]time.Time{"": {}, r.served: {}}
@@ -60,7 +63,8 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 
 // turnsFromCensus returns nil if the census no longer helps.
 func (c *claimer) turnsFromCensus(ctx context.Context, queue string, r *rotation) ([]store.Turn, error) {
-	s, now := &r.census, time.Now()
+	s := &r.census
+	now := time.Now()
 	tenants, newestID, all, err := c.store.Tenants().NewTenants(ctx, queue, s.newestID)
 	if err != nil || !all {
 		return nil, err
@@ -104,7 +108,8 @@ func (s *census) note(turns []store.Turn) {
 
 // wait returns the time until a tenant may run that the last round has left out.
 func (s *census) wait() time.Duration {
-	now, first := time.Now(), s.expires
+	now := time.Now()
+	first := s.expires
 	for _, at := range s.opens {
 		if at.After(s.usedAt) && at.Before(first) {
 			first = at

@@ -96,9 +96,15 @@ func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim 
 	otherKinds := c.stats.latest().otherKinds
 	kinds := c.yielding.keeps(queue, c.kinds)
 	return store.Claim{
-		Owner: c.id, Node: c.nodeName(), Queue: queue, Kinds: kinds, Limit: limit,
-		ClusterLimit: c.clusterLimits[queue], RateLimited: c.promoter.queueRules()[queue].RateMax > 0,
-		Tenant: turn.Tenant, TenantRate: turn.Limited,
+		Owner:        c.id,
+		Node:         c.nodeName(),
+		Queue:        queue,
+		Kinds:        kinds,
+		Limit:        limit,
+		ClusterLimit: c.clusterLimits[queue],
+		RateLimited:  c.promoter.queueRules()[queue].RateMax > 0,
+		Tenant:       turn.Tenant,
+		TenantRate:   turn.Limited,
 		OwnKindsOnly: otherKinds != nil && otherKinds[queue] < claimBatch && len(kinds) == len(c.kinds),
 	}
 }

@@ -81,7 +81,8 @@ func (c *completer) wait() { c.retrier.Wait() }
 func (c *completer) takePostponed(left []result) []result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	left, c.postponed = append(left, c.postponed...), nil
+	left = append(left, c.postponed...)
+	c.postponed = nil
 	c.active = len(left) > 0
 	return left
 }

@@ -40,7 +40,8 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 	}
 	verdicts := make([]store.Verdict, len(jobs))
 	for i, j := range jobs {
-		v, left := store.Verdict{Crashes: j.Crashes + 1}, j.MaxAttempts-j.Counted
+		v := store.Verdict{Crashes: j.Crashes + 1}
+		left := j.MaxAttempts - j.Counted
 		switch {
 		case j.MaxAttempts == 1 || j.WorkerMax == 0:
 			// The job must not become a suspect. Either it has a single attempt, or a node of an
@@ -55,7 +56,8 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 		case count[worst] == 1:
 			v.Failed = left <= 0
 		case left <= 1: // it shares the blame, so it gets a last attempt in isolation
-			v.Crashes, v.Uncounted = max(v.Crashes, store.SuspectCrashes), left <= 0
+			v.Crashes = max(v.Crashes, store.SuspectCrashes)
+			v.Uncounted = left <= 0
 		}
 		if v.Crashes >= store.SuspectCrashes { // the delay lets the crashed processes restart
 			v.Delay = min(10*time.Second<<min(v.Crashes-store.SuspectCrashes, 12), maxBackoff)

@@ -69,7 +69,8 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 			rec.report.checks = 0
 		}
 		if n.Beat != rec.beat {
-			rec.beat, rec.since = n.Beat, now
+			rec.beat = n.Beat
+			rec.since = now
 		}
 		if now.Sub(own.renewed) > t.heartbeatTimeout() {
 			continue // this process cannot write either, so the database may be at fault
@@ -81,7 +82,8 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 		if p := rec.report; p != nil && now.Sub(own.lastFailure) > t.heartbeatTimeout() {
 			unconfirmed = true
 			if now.Sub(p.lastCheck) >= t.fastHeartbeat/2 {
-				p.checks, p.lastCheck = p.checks+1, now
+				p.checks = p.checks + 1
+				p.lastCheck = now
 			}
 			outwaited := p.doubted && rec.lapsed
 			expired = expired || p.checks >= reportChecks || outwaited
@@ -90,7 +92,8 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 			dead = append(dead, n)
 		}
 	}
-	d.records, d.members = records, alive
+	d.records = records
+	d.members = alive
 	return dead, unconfirmed
 }
 

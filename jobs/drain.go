@@ -20,7 +20,8 @@ type drainDeadline struct {
 // follow closes d.reached shortly before ctx's deadline, which leaves time to return the jobs to
 // their queues, or when ctx is cancelled. The returned function detaches d from ctx.
 func (d *drainDeadline) follow(ctx context.Context) (stop func()) {
-	grace, cancel := time.Second, func() {}
+	grace := time.Second
+	cancel := func() {}
 	if deadline, ok := ctx.Deadline(); ok {
 		left := time.Until(deadline)
 		at := deadline.Add(-min(2*time.Second, left/4))

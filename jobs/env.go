@@ -59,11 +59,20 @@ type times struct {
 }
 
 var defaultTimes = times{
-	heartbeat: 3 * time.Second, lease: 15 * time.Second, leaseMargin: 2 * time.Second, watch: time.Second,
-	queryTimeout: 20 * time.Second, prune: 30 * time.Second,
-	fastHeartbeat: 200 * time.Millisecond, isolation: 3 * time.Second, stuck: 3 * time.Second,
-	record: 10 * time.Second, leave: 5 * time.Second, lastTry: time.Second, census: time.Second,
-	lateResult: health.StallAfter,
+	heartbeat:     3 * time.Second,
+	lease:         15 * time.Second,
+	leaseMargin:   2 * time.Second,
+	watch:         time.Second,
+	queryTimeout:  20 * time.Second,
+	prune:         30 * time.Second,
+	fastHeartbeat: 200 * time.Millisecond,
+	isolation:     3 * time.Second,
+	stuck:         3 * time.Second,
+	record:        10 * time.Second,
+	leave:         5 * time.Second,
+	lastTry:       time.Second,
+	census:        time.Second,
+	lateResult:    health.StallAfter,
 	// The worker's own transaction may have the pool's last connection, or SQLite's write lock.
 	progress: time.Second,
 }
@@ -74,11 +83,18 @@ var defaultTimes = times{
 func init() {
 	stretch.Register(func(r *Runner) {
 		t := &r.times
-		t.lease, t.queryTimeout, t.record = stretch.Timeout, stretch.Timeout, stretch.Timeout
-		t.leaseMargin, t.leave, t.lastTry = time.Minute, time.Minute, time.Minute
-		t.stuck, t.progress, t.census = time.Minute, time.Minute, time.Minute
+		t.lease = stretch.Timeout
+		t.queryTimeout = stretch.Timeout
+		t.record = stretch.Timeout
+		t.leaseMargin = time.Minute
+		t.leave = time.Minute
+		t.lastTry = time.Minute
+		t.stuck = time.Minute
+		t.progress = time.Minute
+		t.census = time.Minute
 		t.lateResult = stretch.Timeout
-		r.store.IdleTimeout, r.store.BatchWait = stretch.Timeout, stretch.Timeout
+		r.store.IdleTimeout = stretch.Timeout
+		r.store.BatchWait = stretch.Timeout
 		r.measureTurn = func() cpulag.Turn { return cpulag.Turn{Queue: cpulag.TakeTurn().Queue} }
 	})
 }

@@ -32,11 +32,12 @@ type opError struct {
 func (f *errorLog) add(op string, err error, permanent bool) (first bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	first = len(f.byOp) == 0 || permanent && !f.byOp[op].permanent
+	first = len(f.byOp) == 0 || (permanent && !f.byOp[op].permanent)
 	if f.byOp == nil {
 		f.byOp = map[string]opError{}
 	}
-	f.count, f.lastAt = f.count+1, time.Now()
+	f.count = f.count + 1
+	f.lastAt = time.Now()
 	f.byOp[op] = opError{err, f.lastAt, permanent}
 	return first
 }

@@ -47,7 +47,8 @@ func (r *Runner) Cron(name, expr string, fn func(ctx context.Context) error) err
 	var zone string
 	if words := strings.Fields(expr); len(words) > 1 {
 		if key, value, _ := strings.Cut(words[0], "="); value != "" && (key == "CRON_TZ" || key == "TZ") {
-			zone, expr = value, strings.Join(words[1:], " ")
+			zone = value
+			expr = strings.Join(words[1:], " ")
 		}
 	}
 	return r.scheduleFunc("Cron", name, Cron(expr), zone, fn)
@@ -69,13 +70,15 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 			call, name, defaultQueue)
 	}
 	// The longest of several gaps does not depend on the day on which the process starts.
-	timeout, slot := defaultTimeout, spec.Next(time.Now(), nil)
+	timeout := defaultTimeout
+	slot := spec.Next(time.Now(), nil)
 	for range 32 {
 		next := spec.Next(slot, nil)
 		if next.IsZero() {
 			break
 		}
-		timeout, slot = max(timeout, next.Sub(slot)), next
+		timeout = max(timeout, next.Sub(slot))
+		slot = next
 	}
 	// The further attempts are for crashes, about which the policy is not asked.
 	noRetry := RetryFunc(func(int, error) (time.Duration, bool) { return 0, false })

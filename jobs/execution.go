@@ -64,7 +64,8 @@ func (e *execution) fence() store.Attempt {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.server != "" {
-		a.Checkpoint, a.Server = e.checkpoint, e.server
+		a.Checkpoint = e.checkpoint
+		a.Server = e.server
 	}
 	return a
 }

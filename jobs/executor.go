@@ -46,13 +46,31 @@ func (x *executor) begin(runCtx context.Context, c *store.Claimed, losses int) (
 	ctx, cancel := context.WithCancelCause(runCtx)
 
 	e := &execution{
-		executor: x, worker: w, id: c.ID, attempt: c.Attempt, uncounted: c.Uncounted, queue: queue, tenant: tenant, kind: c.Kind,
-		maxAttempts: cmp.Or(int(c.MaxAttempts), w.opts.MaxAttempts), suspicion: suspicionOf(int(c.Crashes)),
-		schedule: c.Schedule, limitKey: c.LimitKey, orderKey: c.OrderKey, dueUS: c.DueUS, startedUS: c.Now,
-		errorHistory: c.Errors, checkpoint: c.Position, args: c.Args, metadata: c.Metadata,
+		executor:     x,
+		worker:       w,
+		id:           c.ID,
+		attempt:      c.Attempt,
+		uncounted:    c.Uncounted,
+		queue:        queue,
+		tenant:       tenant,
+		kind:         c.Kind,
+		maxAttempts:  cmp.Or(int(c.MaxAttempts), w.opts.MaxAttempts),
+		suspicion:    suspicionOf(int(c.Crashes)),
+		schedule:     c.Schedule,
+		limitKey:     c.LimitKey,
+		orderKey:     c.OrderKey,
+		dueUS:        c.DueUS,
+		startedUS:    c.Now,
+		errorHistory: c.Errors,
+		checkpoint:   c.Position,
+		args:         c.Args,
+		metadata:     c.Metadata,
 		pastDeadline: c.Attempt == 1 && c.DeadlineUS > 0 && c.Now > c.DeadlineUS,
-		began:        time.Now(), startDelay: time.Duration(max(c.Now-c.RunUS, 0)) * time.Microsecond,
-		cancel: cancel, ctxErr: ctx.Err, priority: c.Priority,
+		began:        time.Now(),
+		startDelay:   time.Duration(max(c.Now-c.RunUS, 0)) * time.Microsecond,
+		cancel:       cancel,
+		ctxErr:       ctx.Err,
+		priority:     c.Priority,
 	}
 	x.attempts.add(e, losses)
 	return ctx, e

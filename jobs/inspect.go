@@ -15,15 +15,19 @@ import (
 func (r *Runner) Inspect() inspect.Part {
 	in := inspector{r.store}
 	list := func(read func(context.Context, inspect.Request) (inspect.Page, error)) inspect.List {
-		return inspect.List{Shared: true, Read: func(ctx context.Context, req inspect.Request) (inspect.Page, error) {
-			if err := r.ensureTables(ctx); err != nil {
-				return inspect.Page{}, err
-			}
-			return read(ctx, req)
-		}}
+		return inspect.List{
+			Shared: true,
+			Read: func(ctx context.Context, req inspect.Request) (inspect.Page, error) {
+				if err := r.ensureTables(ctx); err != nil {
+					return inspect.Page{}, err
+				}
+				return read(ctx, req)
+			},
+		}
 	}
 	return inspect.Part{
-		Owner: r, Stats: func() any { return r.Stats() },
+		Owner: r,
+		Stats: func() any { return r.Stats() },
 		Lists: map[string]inspect.List{"counts": list(in.counts), "batches": list(in.batches), "batch": list(in.batchOf)},
 	}
 }

@@ -64,7 +64,8 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 
 // dueSuspects returns suspects for which this process has a free worker.
 func (c *claimer) dueSuspects(ctx context.Context) ([]store.Suspect, error) {
-	open, kinds := c.openQueues(), c.startableCalls()
+	open := c.openQueues()
+	kinds := c.startableCalls()
 	suspects, err := c.store.Nodes().Suspects(ctx, open, c.kinds)
 	if err != nil || len(kinds) == 0 || slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
 		return suspects, err

@@ -123,7 +123,8 @@ func (e *execution) save(ctx context.Context, on *store.Store, position any) err
 		return fmt.Errorf("jobs: the position of job %d has %d bytes: use at most %d", e.id, len(text), maxCheckpoint)
 	}
 	a := e.fence()
-	server, ok := a.Server, false
+	server := a.Server
+	ok := false
 	if server == "" {
 		server, err = on.Attempts().Server(ctx)
 	}
@@ -135,7 +136,8 @@ func (e *execution) save(ctx context.Context, on *store.Store, position any) err
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.checkpoint, e.server = string(text), server
+	e.checkpoint = string(text)
+	e.server = server
 	return nil
 }
 

@@ -89,14 +89,33 @@ func infoOf(j store.Job) Info {
 	}
 	queue, tenant := store.SplitLane(j.Queue)
 	return Info{
-		ID: j.ID, Kind: j.Kind, Queue: queue, Tenant: tenant, Priority: j.Priority, State: j.Outcome,
-		Attempt: j.Attempt, MaxAttempts: j.MaxAttempts, Node: j.Node, Schedule: j.Schedule,
-		UniqueKey: store.PlainKey(j.UniqueKey), LimitKey: store.PlainKey(j.LimitKey),
-		Metadata: decodeMetadata(j.Metadata), Args: j.Args, Progress: j.Progress, Note: j.Note,
-		Error: j.Error, Output: j.Output, Position: j.Position, Errors: parseHistory(j.Errors),
-		OrderKey: j.OrderKey, After: store.ParseIDs(j.After),
-		Slot: fromMicros(j.DueUS), Created: fromMicros(j.CreatedUS), RunAt: fromMicros(j.RunUS),
-		Started: fromMicros(j.StartedUS), Finished: fromMicros(j.DoneUS),
+		ID:          j.ID,
+		Kind:        j.Kind,
+		Queue:       queue,
+		Tenant:      tenant,
+		Priority:    j.Priority,
+		State:       j.Outcome,
+		Attempt:     j.Attempt,
+		MaxAttempts: j.MaxAttempts,
+		Node:        j.Node,
+		Schedule:    j.Schedule,
+		UniqueKey:   store.PlainKey(j.UniqueKey),
+		LimitKey:    store.PlainKey(j.LimitKey),
+		Metadata:    decodeMetadata(j.Metadata),
+		Args:        j.Args,
+		Progress:    j.Progress,
+		Note:        j.Note,
+		Error:       j.Error,
+		Output:      j.Output,
+		Position:    j.Position,
+		Errors:      parseHistory(j.Errors),
+		OrderKey:    j.OrderKey,
+		After:       store.ParseIDs(j.After),
+		Slot:        fromMicros(j.DueUS),
+		Created:     fromMicros(j.CreatedUS),
+		RunAt:       fromMicros(j.RunUS),
+		Started:     fromMicros(j.StartedUS),
+		Finished:    fromMicros(j.DoneUS),
 	}
 }
 
@@ -130,7 +149,8 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 				page = min(page, f.Limit-n)
 			}
 			next := store.Filter(f)
-			next.Before, next.Limit = before, page
+			next.Before = before
+			next.Limit = page
 			// Read a whole page before yielding, because the caller may need the only connection.
 			infos, err := r.store.Reports().List(ctx, next)
 			if err != nil {
@@ -144,7 +164,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 				before = i.ID
 				n++
 			}
-			if len(infos) < page || f.Limit > 0 && n >= f.Limit {
+			if len(infos) < page || (f.Limit > 0 && n >= f.Limit) {
 				return
 			}
 		}

@@ -86,7 +86,8 @@ func (l *liveness) evicted() {
 func (l *liveness) renew(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	own, now := &l.lease, time.Now()
+	own := &l.lease
+	now := time.Now()
 	if !now.Before(own.expires) {
 		l.wakeClaimer.send()
 		l.wakeStats.send()
@@ -97,7 +98,9 @@ func (l *liveness) renew(sent time.Time) {
 			own.lastFailure = now
 		}
 	}
-	own.expires, own.renewed, own.err = sent.Add(l.times.lease-l.times.leaseMargin), now, nil
+	own.expires = sent.Add(l.times.lease - l.times.leaseMargin)
+	own.renewed = now
+	own.err = nil
 	if l.expiry != nil {
 		l.expiry.Reset(time.Until(own.expires))
 	}
@@ -147,9 +150,13 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 	ctx = connbudget.Housekeeping(ctx)
 	queues, kinds := l.workers.serves()
 	node := store.Node{
-		ID: l.id, Name: l.nodeName(), Host: truncateText(l.host, maxName),
-		Kinds: strings.Join(kinds, " "), Queues: strings.Join(queues, " "),
-		Scheduling: l.scheduling(), Working: len(kinds) > 0 && connbudget.StandingOf(l.db) == connbudget.Healthy,
+		ID:         l.id,
+		Name:       l.nodeName(),
+		Host:       truncateText(l.host, maxName),
+		Kinds:      strings.Join(kinds, " "),
+		Queues:     strings.Join(queues, " "),
+		Scheduling: l.scheduling(),
+		Working:    len(kinds) > 0 && connbudget.StandingOf(l.db) == connbudget.Healthy,
 	}
 	shortage := l.reserved.Shortage()
 	l.reserved.SetUrgent(l.attempts.hasRunning())
@@ -211,7 +218,8 @@ func (l *liveness) run(ctx context.Context, registered bool) {
 			_ = backoff.Sleep(ctx, backoff.Delay(failed, 50*time.Millisecond, l.times.heartbeat/2))
 			failed++
 		default:
-			failed, registered = 0, true
+			failed = 0
+			registered = true
 			l.dbErrors.clear("heartbeat")
 			l.dbErrors.expire(l.times.heartbeatTimeout())
 			// In a starved process, even the shortest wait takes as long as another heartbeat.

@@ -81,8 +81,15 @@ func (e *execution) aroundWorker(ctx context.Context) error {
 		return e.worker.run(ctx, e)
 	}
 	info := AttemptInfo{
-		ID: e.id, Kind: e.kind, Queue: e.queue, Schedule: e.schedule, Args: e.args, Tenant: e.tenant,
-		Attempt: int(e.attempt - e.uncounted), MaxAttempts: e.maxAttempts, Metadata: decodeMetadata(e.metadata),
+		ID:          e.id,
+		Kind:        e.kind,
+		Queue:       e.queue,
+		Schedule:    e.schedule,
+		Args:        e.args,
+		Tenant:      e.tenant,
+		Attempt:     int(e.attempt - e.uncounted),
+		MaxAttempts: e.maxAttempts,
+		Metadata:    decodeMetadata(e.metadata),
 	}
 	return callChain(ctx, middleware, info, func(ctx context.Context) error { return e.worker.run(ctx, e) })
 }

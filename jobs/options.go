@@ -170,13 +170,13 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 	if replace && (o.Batch != 0 || o.After != Dependencies{}) {
 		bad("EnqueueOptions.Replace and Debounce cannot change a job's After or Batch: leave those out")
 	}
-	if o.Debounce < 0 || o.Debounce > 366*24*time.Hour || o.Debounce != 0 && !o.RunAt.IsZero() {
+	if o.Debounce < 0 || o.Debounce > 366*24*time.Hour || (o.Debounce != 0 && !o.RunAt.IsZero()) {
 		bad("EnqueueOptions.Debounce is %v: use up to 366 days, and no RunAt", o.Debounce)
 	}
 	if o.MaxDebounce != 0 && (o.Debounce == 0 || o.MaxDebounce < o.Debounce || o.MaxDebounce > 366*24*time.Hour) {
 		bad("EnqueueOptions.MaxDebounce is %v: set Debounce, and use at least that and up to 366 days", o.MaxDebounce)
 	}
-	if o.Tenant == store.AllTenants || o.Tenant != "" && len(o.Queue)+len(o.Tenant) > store.MaxLane {
+	if o.Tenant == store.AllTenants || (o.Tenant != "" && len(o.Queue)+len(o.Tenant) > store.MaxLane) {
 		bad(`EnqueueOptions.Tenant is %q: use at most %d bytes together with the queue, and not "*"`, o.Tenant, store.MaxLane)
 	}
 	if o.Batch < 0 {
@@ -189,10 +189,23 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 func (in preparedJob) row() store.NewJob {
 	o := in.opts
 	j := store.NewJob{
-		Kind: in.kind, Args: in.args, Queue: o.Queue, UniqueKey: o.UniqueKey, LimitKey: o.LimitKey,
-		Priority: o.Priority, MaxAttempts: o.MaxAttempts, LimitMax: o.LimitMax,
-		OrderKey: o.OrderKey, After: o.After.list(), UniquePeriod: o.UniquePeriod, Metadata: o.Metadata.json,
-		Replace: o.Replace || o.Debounce > 0, Delay: o.Debounce, MaxDelay: o.MaxDebounce, Tenant: o.Tenant, Batch: o.Batch,
+		Kind:         in.kind,
+		Args:         in.args,
+		Queue:        o.Queue,
+		UniqueKey:    o.UniqueKey,
+		LimitKey:     o.LimitKey,
+		Priority:     o.Priority,
+		MaxAttempts:  o.MaxAttempts,
+		LimitMax:     o.LimitMax,
+		OrderKey:     o.OrderKey,
+		After:        o.After.list(),
+		UniquePeriod: o.UniquePeriod,
+		Metadata:     o.Metadata.json,
+		Replace:      o.Replace || o.Debounce > 0,
+		Delay:        o.Debounce,
+		MaxDelay:     o.MaxDebounce,
+		Tenant:       o.Tenant,
+		Batch:        o.Batch,
 	}
 	j.WhileWaiting = j.Replace || o.UniqueWhileWaiting
 	if !o.RunAt.IsZero() {

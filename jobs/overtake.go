@@ -34,7 +34,9 @@ type overtaking struct {
 
 // searchAgain makes the next search for calls due at once.
 func (o *overtaking) searchAgain() {
-	o.ready, o.behind, o.probedAt = nil, true, time.Time{}
+	o.ready = nil
+	o.behind = true
+	o.probedAt = time.Time{}
 }
 
 // callsLackWorkers reports whether calls need a worker of the queue, and none is free.
@@ -69,7 +71,8 @@ func (c *claimer) startableCalls() (kinds []store.Kind) {
 
 // untilProbe returns the time until the next search for calls, or a poll if none is needed.
 func (c *claimer) untilProbe() time.Duration {
-	o, gap := &c.calls, c.poll
+	o := &c.calls
+	gap := c.poll
 	if !o.behind || len(o.kinds) == 0 || len(o.ready) > 0 || c.callsLackWorkers() {
 		return c.poll
 	}
@@ -126,7 +129,7 @@ func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 			o.searchAgain() // The result would be outdated when the next worker is free.
 			return true, err
 		}
-		if len(jobs) == 0 || !req.RateLimited && req.ClusterLimit == 0 {
+		if len(jobs) == 0 || (!req.RateLimited && req.ClusterLimit == 0) {
 			break // other nodes have the rest
 		}
 		o.yield = true
@@ -144,7 +147,7 @@ func (c *claimer) noteClaims(n, limit int) {
 	o := &c.calls
 	// A claim does not say whether a cluster limit has cut it short.
 	o.behind = o.behind || n == limit || c.queueFull || c.rotations[defaultQueue].more ||
-		n > 0 && c.clusterLimits[defaultQueue] > 0
+		(n > 0 && c.clusterLimits[defaultQueue] > 0)
 	if len(o.passed) > 0 && (n > 0 || !c.queueFull) {
 		clear(o.passed)
 		o.searchAgain()

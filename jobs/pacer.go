@@ -37,8 +37,13 @@ type pacer struct {
 
 func (r *Runner) newPacer() *pacer {
 	return &pacer{
-		executor: r.executor, attempts: r.attempts, measure: r.measureTurn, off: r.cfg.NoPacing,
-		wakeup: newSignal(), lines: map[lineKey]*line{}, procs: runtime.GOMAXPROCS(0),
+		executor: r.executor,
+		attempts: r.attempts,
+		measure:  r.measureTurn,
+		off:      r.cfg.NoPacing,
+		wakeup:   newSignal(),
+		lines:    map[lineKey]*line{},
+		procs:    runtime.GOMAXPROCS(0),
 	}
 }
 

@@ -70,7 +70,8 @@ func (e *execution) writeProgress(ctx context.Context) error {
 		e.progress.writing = again
 		e.mu.Unlock()
 		if err != nil && e.executor.store.WaitsForWriter(err) {
-			running, err = true, nil // the end of the attempt records the values
+			running = true
+			err = nil // the end of the attempt records the values
 		}
 		if !again {
 			return e.writeError("progress", running, err)

@@ -90,7 +90,8 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	pending := p.last
-	wait, changed := min(p.poll, untilDue(pending.Now, pending.NextUS)), 0
+	wait := min(p.poll, untilDue(pending.Now, pending.NextUS))
+	changed := 0
 	var errs []error
 	did := func(n int, again bool, err error) {
 		changed, errs = changed+n, append(errs, err)
@@ -112,7 +113,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	}
 	if pending.Due {
 		n, more, err := p.store.Promotions().Promote(ctx, pending.Now, &p.nextSearch)
-		did(n, more || n > 0 && pending.Rules, err) // the jobs of a paused queue may have left events
+		did(n, more || (n > 0 && pending.Rules), err) // the jobs of a paused queue may have left events
 	}
 
 	p.slots.notify(pending)
@@ -156,7 +157,7 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 		}
 	}
 	switch {
-	case deferred || err != nil || n > 0 && len(c.Ended)+len(c.Orders) > 0:
+	case deferred || err != nil || (n > 0 && len(c.Ended)+len(c.Orders) > 0):
 		p.notifier.wake(topicDue) // a released job may still wait for its time or its limit
 	case n > 0:
 		p.notifier.changes.Add(1)

@@ -205,7 +205,8 @@ func (r *rescuer) rescue(ctx context.Context) error {
 		for i, v := range judgeCrash(jobs) {
 			g := group{len(jobs) > 1, v}
 			if kept, ok := jobs[i].KeptVerdict(); ok {
-				g.keep, g.Verdict = false, kept
+				g.keep = false
+				g.Verdict = kept
 			}
 			groups[g] = append(groups[g], jobs[i].Attempt)
 		}

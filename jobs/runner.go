@@ -78,8 +78,15 @@ func New(cfg Config) (*Runner, error) {
 	}
 	r := &Runner{
 		env: &env{
-			id: rand.Text(), db: cfg.DB, dialect: d, store: store.New(cfg.DB, d), cluster: cfg.Cluster,
-			log: cfg.Logger, poll: cfg.Poll, times: defaultTimes, duty: duty.Unshared{},
+			id:           rand.Text(),
+			db:           cfg.DB,
+			dialect:      d,
+			store:        store.New(cfg.DB, d),
+			cluster:      cfg.Cluster,
+			log:          cfg.Logger,
+			poll:         cfg.Poll,
+			times:        defaultTimes,
+			duty:         duty.Unshared{},
 			rescueSilent: cfg.RescueSilentNodes,
 		},
 		cfg:         cfg,

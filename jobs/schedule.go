@@ -173,10 +173,26 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
-	s := &scheduler.Entry{Enabled: o.Enabled, Schedule: store.Schedule{
-		Name: name, Spec: spec.rule.Text, Zone: o.TimeZone, Kind: in.kind, Queue: in.opts.Queue, Args: in.args, CatchUp: scheduler.CatchUpLatest, Overlap: overlaps[o.Overlap],
-		LimitKey: o.LimitKey, LimitMax: int64(in.opts.LimitMax), Priority: int64(o.Priority), MaxAttempts: int64(o.MaxAttempts), CatchMax: int64(o.CatchUp.n), JitterUS: o.Jitter.Microseconds(), DeadlineUS: o.StartDeadline.Microseconds(),
-	}}
+	s := &scheduler.Entry{
+		Enabled: o.Enabled,
+		Schedule: store.Schedule{
+			Name:        name,
+			Spec:        spec.rule.Text,
+			Zone:        o.TimeZone,
+			Kind:        in.kind,
+			Queue:       in.opts.Queue,
+			Args:        in.args,
+			CatchUp:     scheduler.CatchUpLatest,
+			Overlap:     overlaps[o.Overlap],
+			LimitKey:    o.LimitKey,
+			LimitMax:    int64(in.opts.LimitMax),
+			Priority:    int64(o.Priority),
+			MaxAttempts: int64(o.MaxAttempts),
+			CatchMax:    int64(o.CatchUp.n),
+			JitterUS:    o.Jitter.Microseconds(),
+			DeadlineUS:  o.StartDeadline.Microseconds(),
+		},
+	}
 	switch {
 	case o.CatchUp.skip:
 		s.CatchUp = scheduler.CatchUpSkip

@@ -38,24 +38,43 @@ import (
 // wire creates the services that last as long as the Runner.
 func (r *Runner) wire() {
 	// Services wake each other in both directions, so these signals are made first.
-	claim, promote, tick := newSignal(), newSignal(), newSignal()
-	watch, beat, stats, failures := newSignal(), newSignal(), newSignal(), newSignal()
+	claim := newSignal()
+	promote := newSignal()
+	tick := newSignal()
+	watch := newSignal()
+	beat := newSignal()
+	stats := newSignal()
+	failures := newSignal()
 	host, _ := os.Hostname()
 
 	r.attempts = &attemptSet{
-		env: r.env, workers: r.workers, running: map[int64]*execution{}, busy: map[string]int{},
-		busyDedicated: map[string]bool{}, noDedicated: r.cfg.NoDedicatedWorkers,
+		env:           r.env,
+		workers:       r.workers,
+		running:       map[int64]*execution{},
+		busy:          map[string]int{},
+		busyDedicated: map[string]bool{},
+		noDedicated:   r.cfg.NoDedicatedWorkers,
 	}
 	r.notifier = &notifier{
-		env: r.env, attempts: r.attempts, wakeup: newSignal(), wakeClaimer: claim,
-		wakePromoter: promote, wakeScheduler: tick, wakeRescuer: watch, wakeLiveness: beat,
-		wakeFailures: failures,
+		env:           r.env,
+		attempts:      r.attempts,
+		wakeup:        newSignal(),
+		wakeClaimer:   claim,
+		wakePromoter:  promote,
+		wakeScheduler: tick,
+		wakeRescuer:   watch,
+		wakeLiveness:  beat,
+		wakeFailures:  failures,
 	}
 	ticker := &claimTicker{interval: r.cfg.ClaimInterval, notifier: r.notifier, wakeup: newSignal()}
 	r.announcer = &announcer{env: r.env, ticker: ticker, notifier: r.notifier, attempts: r.attempts, jobs: make(chan newJob)}
 	r.schedules = &scheduleService{
-		env: r.env, leader: r.cfg.Leader, notifier: r.notifier,
-		wakeTick: tick, wakeRegister: newSignal(), wakeLiveness: beat,
+		env:          r.env,
+		leader:       r.cfg.Leader,
+		notifier:     r.notifier,
+		wakeTick:     tick,
+		wakeRegister: newSignal(),
+		wakeLiveness: beat,
 	}
 	r.schedules.scheduler = scheduler.New(r.store, r.log, r.poll, r.schedules.announce)
 	r.tables = &tables{env: r.env, stopping: r.life.Stopping()}
@@ -63,29 +82,59 @@ func (r *Runner) wire() {
 	sweeper := &sweeper{env: r.env, passes: map[store.Sweep]*store.Cursor{}}
 	slots := &slotPromoter{env: r.env, notifier: r.notifier, wakeup: newSignal(), wakePromoter: promote, wakeClaimer: claim}
 	r.promoter = &promoter{
-		env: r.env, notifier: r.notifier, sweeper: sweeper, slots: slots, wakeup: promote, wakeClaimer: claim,
-		attempts: r.attempts, keys: store.KeyWaiter{Pause: 2 * time.Second},
+		env:         r.env,
+		notifier:    r.notifier,
+		sweeper:     sweeper,
+		slots:       slots,
+		wakeup:      promote,
+		wakeClaimer: claim,
+		attempts:    r.attempts,
+		keys:        store.KeyWaiter{Pause: 2 * time.Second},
 	}
 	r.liveness = &liveness{
-		env: r.env, host: host, workers: r.workers, attempts: r.attempts,
-		scheduling: r.schedules.scheduling.Load, reserved: r.store.Reserved(),
-		wakeup: beat, wakeClaimer: claim, wakeStats: stats,
+		env:         r.env,
+		host:        host,
+		workers:     r.workers,
+		attempts:    r.attempts,
+		scheduling:  r.schedules.scheduling.Load,
+		reserved:    r.store.Reserved(),
+		wakeup:      beat,
+		wakeClaimer: claim,
+		wakeStats:   stats,
 	}
 	r.rescuer = &rescuer{
-		env: r.env, liveness: r.liveness, workers: r.workers, attempts: r.attempts,
-		notifier: r.notifier, sweeper: sweeper, wakeup: watch, keys: store.KeyWaiter{Pause: 5 * time.Second},
+		env:      r.env,
+		liveness: r.liveness,
+		workers:  r.workers,
+		attempts: r.attempts,
+		notifier: r.notifier,
+		sweeper:  sweeper,
+		wakeup:   watch,
+		keys:     store.KeyWaiter{Pause: 5 * time.Second},
 	}
 	r.executor = &executor{
-		env: r.env, workers: r.workers, attempts: r.attempts, middleware: r.cfg.WorkerMiddleware,
-		scheduler: r.schedules.scheduler, results: make(chan result, 1024), wakeClaimer: claim,
+		env:         r.env,
+		workers:     r.workers,
+		attempts:    r.attempts,
+		middleware:  r.cfg.WorkerMiddleware,
+		scheduler:   r.schedules.scheduler,
+		results:     make(chan result, 1024),
+		wakeClaimer: claim,
 	}
 	r.recorder = &recorder{
-		env: r.env, attempts: r.attempts, promoter: r.promoter, notifier: r.notifier,
-		clusterLimits: r.cfg.ClusterLimits, lines: &resultLog{log: r.log},
+		env:           r.env,
+		attempts:      r.attempts,
+		promoter:      r.promoter,
+		notifier:      r.notifier,
+		clusterLimits: r.cfg.ClusterLimits,
+		lines:         &resultLog{log: r.log},
 	}
 	r.maintainer = &maintainer{env: r.env, keep: r.cfg.Keep, retentions: store.Retentions(r.cfg.Keep, r.cfg.KeepByState)}
 	r.stats = &statsReader{
-		env: r.env, liveness: r.liveness, workers: r.workers, wakeup: stats,
+		env:             r.env,
+		liveness:        r.liveness,
+		workers:         r.workers,
+		wakeup:          stats,
 		scheduleChanges: &r.notifier.scheduleChanges,
 	}
 	r.stats.snapshot.Store(&snapshot{})
@@ -98,11 +147,22 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 		turn.restart()
 	}
 	c := &claimer{
-		env: r.env, executor: r.executor, attempts: r.attempts, liveness: r.liveness,
-		promoter: r.promoter, stats: r.stats, clusterLimits: r.cfg.ClusterLimits,
-		wakeup: r.executor.wakeClaimer, runCtx: runCtx, start: start, workers: r.workers,
-		throttled: map[string]throttle{}, rotations: r.rotations, tenantQueues: &r.tenantQueues,
-		changes: &r.notifier.changes, announcer: r.announcer,
+		env:           r.env,
+		executor:      r.executor,
+		attempts:      r.attempts,
+		liveness:      r.liveness,
+		promoter:      r.promoter,
+		stats:         r.stats,
+		clusterLimits: r.cfg.ClusterLimits,
+		wakeup:        r.executor.wakeClaimer,
+		runCtx:        runCtx,
+		start:         start,
+		workers:       r.workers,
+		throttled:     map[string]throttle{},
+		rotations:     r.rotations,
+		tenantQueues:  &r.tenantQueues,
+		changes:       &r.notifier.changes,
+		announcer:     r.announcer,
 	}
 	for _, kind := range kinds {
 		most := min(r.workers.of(kind).opts.MaxAttempts, math.MaxInt32)
@@ -112,7 +172,8 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 		}
 	}
 	if r.cfg.NoDedicatedWorkers && len(c.calls.kinds) > 0 {
-		c.calls.shared, c.calls.passed = true, map[string]bool{}
+		c.calls.shared = true
+		c.calls.passed = map[string]bool{}
 		c.calls.searchAgain() // A backlog may be waiting already.
 	}
 	return c

@@ -102,8 +102,12 @@ func (r *statsReader) findOldSnapshot(ctx context.Context, s *snapshot) {
 
 func (r *statsReader) readSnapshot(ctx context.Context) error {
 	s := snapshot{
-		live: map[string]int64{}, backlog: map[string]int64{}, unserved: map[string]int64{},
-		otherKinds: map[string]int64{}, unservedKinds: map[string]map[string]int64{}, at: time.Now(),
+		live:          map[string]int64{},
+		backlog:       map[string]int64{},
+		unserved:      map[string]int64{},
+		otherKinds:    map[string]int64{},
+		unservedKinds: map[string]map[string]int64{},
+		at:            time.Now(),
 	}
 	rules, err := r.store.Queues().QueueRules(ctx)
 	if err != nil {
@@ -115,8 +119,13 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		s.nodes = append(s.nodes, NodeInfo{
-			Node: n.Name, Host: n.Host, Scheduling: n.Scheduling, Working: n.Working || n.Kinds != "",
-			Kinds: strings.Fields(n.Kinds), Queues: strings.Fields(n.Queues), Seen: fromMicros(n.SeenUS),
+			Node:       n.Name,
+			Host:       n.Host,
+			Scheduling: n.Scheduling,
+			Working:    n.Working || n.Kinds != "",
+			Kinds:      strings.Fields(n.Kinds),
+			Queues:     strings.Fields(n.Queues),
+			Seen:       fromMicros(n.SeenUS),
 		})
 	}
 	r.findOldSnapshot(ctx, &s)
@@ -151,8 +160,14 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 	}
 	for _, c := range s.list.rows {
 		i := ScheduleInfo{
-			Name: c.Name, Spec: c.Spec, TimeZone: c.Zone, Kind: c.Kind, Paused: c.Paused,
-			NoWorker: !s.served(c.Kind, c.Queue), Last: fromMicros(c.LastUS), LastState: c.LastOutcome,
+			Name:      c.Name,
+			Spec:      c.Spec,
+			TimeZone:  c.Zone,
+			Kind:      c.Kind,
+			Paused:    c.Paused,
+			NoWorker:  !s.served(c.Kind, c.Queue),
+			Last:      fromMicros(c.LastUS),
+			LastState: c.LastOutcome,
 		}
 		if c.NextUS != store.Never {
 			i.Next = fromMicros(c.NextUS)
@@ -167,6 +182,6 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 // its kinds, as in the first release, is assumed to run all of them.
 func (s *snapshot) served(kind, queue string) bool {
 	return slices.ContainsFunc(s.nodes, func(n NodeInfo) bool {
-		return n.Working && (len(n.Kinds) == 0 || slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue))
+		return n.Working && (len(n.Kinds) == 0 || (slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue)))
 	})
 }

@@ -136,9 +136,14 @@ func (c *counters) count(outcome string) {
 func (r *Runner) Stats() Stats {
 	snap, c := r.stats.latest(), &r.recorder.counters
 	s := Stats{
-		Live: maps.Clone(snap.live), Backlog: maps.Clone(snap.backlog), Unserved: maps.Clone(snap.unserved),
-		OldestWait: snap.oldest, Schedules: slices.Clone(snap.schedules), Nodes: slices.Clone(snap.nodes),
-		AsOf: snap.at, Queues: map[string]QueueRules{},
+		Live:       maps.Clone(snap.live),
+		Backlog:    maps.Clone(snap.backlog),
+		Unserved:   maps.Clone(snap.unserved),
+		OldestWait: snap.oldest,
+		Schedules:  slices.Clone(snap.schedules),
+		Nodes:      slices.Clone(snap.nodes),
+		AsOf:       snap.at,
+		Queues:     map[string]QueueRules{},
 	}
 	s.UnservedKinds = map[string]map[string]int64{}
 	for queue, kinds := range snap.unservedKinds {

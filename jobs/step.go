@@ -167,7 +167,8 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 			}
 			rotation := c.rotations[queue]
 			if again = n == 0 && rotation.more; n == 0 && !again && !rotation.probed {
-				rotation.probedAt, again = time.Time{}, true // a worker may have released a tenant's job
+				rotation.probedAt = time.Time{}
+				again = true // a worker may have released a tenant's job
 			}
 		}
 	}

@@ -42,7 +42,9 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 	if err != nil {
 		return 0, 0, err
 	}
-	hurried, again, passes := s.hurried.Swap(false), false, map[store.Sweep]*store.Cursor{}
+	hurried := s.hurried.Swap(false)
+	again := false
+	passes := map[store.Sweep]*store.Cursor{}
 	for _, sweep := range sweeps {
 		if hurried {
 			s.startPass(sweep)
@@ -55,7 +57,7 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 		} else if n, failure = s.store.Sweeps().SweepPage(ctx, sweep, at); *at != (store.Cursor{}) || failure != nil {
 			passes[sweep], more = at, true
 		}
-		changed, again, err = changed+n, again || n > 0 && more, errors.Join(err, failure)
+		changed, again, err = changed+n, again || (n > 0 && more), errors.Join(err, failure)
 	}
 	switch took := min(time.Since(began), time.Second); {
 	case again:
@@ -64,6 +66,7 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 	default:
 		wait = max(sweepIdleFactor*took, s.poll)
 	}
-	s.passes, s.next = passes, time.Now().Add(wait)
+	s.passes = passes
+	s.next = time.Now().Add(wait)
 	return changed, wait, err
 }

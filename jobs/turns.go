@@ -55,14 +55,17 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 		if r.last, err = c.store.Tenants().LastTurn(ctx, queue); err != nil {
 			return 0, err
 		}
-		r.resumed, r.served, r.saved = true, r.last, r.last
+		r.resumed = true
+		r.served = r.last
+		r.saved = r.last
 		return c.claimInTurn(ctx, queue, limit)
 	}
 	if !r.more {
-		r.wait, r.laps = 0, 0
+		r.wait = 0
+		r.laps = 0
 	}
 	total, open, err := c.claimShares(queue, r, turns, limit)
-	r.more = open && total < limit && (r.more || !whole && r.laps < 2)
+	r.more = open && total < limit && (r.more || (!whole && r.laps < 2))
 	if s := &r.census; s.opens != nil && !s.usedAt.IsZero() {
 		r.wait = s.wait()
 	}
@@ -78,7 +81,8 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 	r.more = false
 	for first := true; len(turns) > 0 && total < limit; first = false {
 		var hungry []store.Turn
-		left, claimed := countOpen(turns), map[string]claimedShare{}
+		left := countOpen(turns)
+		claimed := map[string]claimedShare{}
 		for i, turn := range turns {
 			if total == limit || c.isThrottled(queue) {
 				return total, false, nil
@@ -89,7 +93,9 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 					err = c.claimTogether(queue, turns[i:], limit-total, left, claimed)
 				}
 				share := claimed[turn.Tenant]
-				n, total, left = share.jobs, total+share.jobs, left-1
+				n = share.jobs
+				total = total + share.jobs
+				left = left - 1
 				if err != nil || c.queueFull { // the tenant keeps its turn
 					return total, false, err
 				}
@@ -107,7 +113,9 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 			}
 			if n > 0 { // the next round learns how long a limited tenant has to wait
 				r.more = r.more || turn.Limited || r.wait > 0
-				r.laps, r.wait, r.served = 0, 0, turn.Tenant
+				r.laps = 0
+				r.wait = 0
+				r.served = turn.Tenant
 			}
 		}
 		turns = hungry
@@ -122,7 +130,7 @@ type claimedShare struct{ limit, jobs int }
 func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int, claimed map[string]claimedShare) error {
 	var req store.Claim
 	for i, turn := range turns {
-		if i > 0 && (free == 0 || turn.Open() && turn.Limited || !c.store.Claims().IsPlain(req)) {
+		if i > 0 && (free == 0 || (turn.Open() && turn.Limited) || !c.store.Claims().IsPlain(req)) {
 			break
 		} else if !turn.Open() {
 			continue
@@ -151,6 +159,7 @@ func (c *claimer) saveTurn(ctx context.Context, queue string) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.times.lastTry)
 	defer cancel()
-	r.saved, r.savedAt = r.served, time.Now()
+	r.saved = r.served
+	r.savedAt = time.Now()
 	_ = c.store.Tenants().SaveTurn(ctx, queue, r.saved) // an older place costs only one uneven lap
 }

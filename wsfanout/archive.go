@@ -118,18 +118,20 @@ func (c *Conn) extend(ctx context.Context, topic string, o HistoryOptions, p *cl
 			}
 		}
 		if !p.Gap || older.Found {
-			p.Gap, p.More = p.Gap && p.hasHole(), older.More
+			p.Gap = p.Gap && p.hasHole()
+			p.More = older.More
 			p.prepend(topic, older.Messages)
 		}
 		return err
 	case !o.Newest && c.kind != translated && (p.Gap || o.After.Epoch == ""):
 		from := frame.Position{Epoch: o.After.Epoch, Offset: o.After.Offset}
 		older, err := h.readArchive(ctx, archive.Query{Topic: topic, From: from, Limit: o.Limit})
-		if err != nil || from.Epoch != "" && !older.Found {
+		if err != nil || (from.Epoch != "" && !older.Found) {
 			return err
 		}
 		if i := slices.IndexFunc(older.Messages, p.startsBy); i >= 0 {
-			older.Messages, older.More = older.Messages[:i], false
+			older.Messages = older.Messages[:i]
+			older.More = false
 		}
 		// Without archived messages, a page from the oldest message keeps its gap.
 		nothingOlder := !older.Found && len(older.Messages) == 0

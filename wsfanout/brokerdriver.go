@@ -58,15 +58,28 @@ type brokerShard struct {
 }
 
 func newBrokerDriver(pr *protocol, id string) *brokerDriver {
-	b, timeout := pr.cfg.Broker, pr.cfg.timeouts.broker
+	b := pr.cfg.Broker
+	timeout := pr.cfg.timeouts.broker
 	_, sequenced := b.(Sequencer)
 	bd := &brokerDriver{
 		Node: relay.New(relay.Config{
-			ID: id, Copies: b.Copies(), NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
-			Shards: shardCount, ShardOf: pr.ShardIndex, Withheld: mayBeWithheld, Sequenced: sequenced,
+			ID:        id,
+			Copies:    b.Copies(),
+			NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
+			Shards:    shardCount,
+			ShardOf:   pr.ShardIndex,
+			Withheld:  mayBeWithheld,
+			Sequenced: sequenced,
 		}),
-		clock: pr.clock, broker: b, options: pr.cfg.optionsOf, log: pr.log, tasks: &pr.tasks, locks: pr, timeout: timeout,
-		pace: pr.delivery.ThrottlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
+		clock:     pr.clock,
+		broker:    b,
+		options:   pr.cfg.optionsOf,
+		log:       pr.log,
+		tasks:     &pr.tasks,
+		locks:     pr,
+		timeout:   timeout,
+		pace:      pr.delivery.ThrottlePeer,
+		reads:     make(chan struct{}, maxConcurrentBrokerReads),
 		sender:    brokerSender{broker: b, log: pr.log, tasks: &pr.tasks, timeout: timeout},
 		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob), timeout: timeout},
 	}
@@ -134,7 +147,7 @@ func (bs *brokerShard) startLocked(a relay.Request) {
 // urgent.
 func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 	bd := bs.driver
-	if a.Kind == relay.Read || a.Kind == relay.Tail && !a.Urgent {
+	if a.Kind == relay.Read || (a.Kind == relay.Tail && !a.Urgent) {
 		select {
 		case bd.reads <- struct{}{}:
 			defer func() { <-bd.reads }()
@@ -151,7 +164,8 @@ func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 func (bs *brokerShard) call(ctx context.Context, a *relay.Request) {
 	var r relay.Result
 	bd := bs.driver
-	b, topic := bd.broker, a.Topic
+	b := bd.broker
+	topic := a.Topic
 	if a.Span != nil {
 		ctx = hint.WithSpan(ctx, a.Span)
 	}
@@ -224,7 +238,8 @@ func (bs *brokerShard) follow(ctx context.Context, key, topic string, fn func(En
 
 // appendBatch appends as many of the request's entries as the broker accepts in one round trip.
 func appendBatch(ctx context.Context, b Broker, a *relay.Request) relay.Result {
-	ids, data := a.Batch.IDs, a.Batch.Data
+	ids := a.Batch.IDs
+	data := a.Batch.Data
 	if s, ok := b.(Sequencer); ok {
 		all, err := s.AppendNext(hint.WithLimits(ctx, a.Batch.Limits), a.Topic, ids, data, a.Batch.IDTTL)
 		if err == nil && len(all) != len(ids) {

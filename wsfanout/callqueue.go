@@ -69,7 +69,8 @@ func (q *callQueue) next(maxConcurrent int) *call {
 		}
 		if c.lane != laneConcurrent || q.inLane[laneConcurrent] < maxConcurrent {
 			q.removeWaiting(i)
-			q.running, q.started = append(q.running, c), time.Now()
+			q.running = append(q.running, c)
+			q.started = time.Now()
 			q.inLane[c.lane]++
 			return c
 		}

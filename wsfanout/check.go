@@ -27,7 +27,8 @@ type failoverTimer struct {
 func (t *failoverTimer) observe(leaderless int, now time.Duration) bool {
 	switch {
 	case leaderless == 0:
-		t.hadAllLeaders, t.leaderlessSince = true, 0
+		t.hadAllLeaders = true
+		t.leaderlessSince = 0
 	case t.leaderlessSince == 0:
 		t.leaderlessSince = now
 	}

@@ -28,18 +28,24 @@ func (c *Conn) onHistory(ctx context.Context, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Topic: f.Topic, Ref: f.Ref}
 	switch {
 	case c.hub.cfg.checkTopic(f.Topic) != nil:
-		done.Code, done.Error = frame.BadTopic, "malformed topic"
+		done.Code = frame.BadTopic
+		done.Error = "malformed topic"
 	case f.Limit < 0 || f.Limit > frame.MaxHistory:
-		done.Code, done.Error = frame.BadLimit, badLimit
+		done.Code = frame.BadLimit
+		done.Error = badLimit
 	case f.Before != nil && f.After != nil:
-		done.Code, done.Error = frame.BadCursor, "give before or after, not both"
+		done.Code = frame.BadCursor
+		done.Error = "give before or after, not both"
 	case !f.Before.Valid() || !f.After.Valid():
-		done.Code, done.Error = frame.BadCursor, "malformed position"
+		done.Code = frame.BadCursor
+		done.Error = "malformed position"
 	case f.Before != nil && f.Before.Epoch == "":
-		done.Code, done.Error = frame.BadCursor, "before has no position: a filled or ephemeral message has none"
+		done.Code = frame.BadCursor
+		done.Error = "before has no position: a filled or ephemeral message has none"
 	default:
 		if err := c.sendHistory(ctx, f, &done); ctx.Err() != nil {
-			done.Code, done.Error = frame.Canceled, frame.Canceled
+			done.Code = frame.Canceled
+			done.Error = frame.Canceled
 		} else if err != nil {
 			done.Code, done.Error = clientVisible(err)
 		}
@@ -61,7 +67,10 @@ func (c *Conn) sendHistory(ctx context.Context, f *frame.Client, done *frame.Ser
 		item := frame.Server{Type: frame.Item, Ref: f.Ref, Epoch: m.Position.Epoch, Offset: m.Position.Offset, ID: m.ID}
 		c.reply(ctx, sock.Text(frame.WithData(item, m.Data)))
 	}
-	done.Epoch, done.Offset, done.More, done.Gap = page.Next.Epoch, page.Next.Offset, page.More, page.Gap
+	done.Epoch = page.Next.Epoch
+	done.Offset = page.Next.Offset
+	done.More = page.More
+	done.Gap = page.Gap
 	return nil
 }
 
@@ -125,7 +134,8 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 	if err == nil {
 		extended := clientPage{page, envelopes}
 		err = c.extend(limited, f.Topic, o, &extended)
-		page, envelopes = extended.HistoryPage, extended.envelopes
+		page = extended.HistoryPage
+		envelopes = extended.envelopes
 	}
 	if err != nil {
 		if ctx.Err() == nil {

@@ -24,10 +24,12 @@ type pauseDetector struct {
 // observe records an input. It returns the length of the pause that the input ends, or 0.
 func (d *pauseDetector) observe(now, threshold time.Duration) (pause time.Duration) {
 	if d.started && now-d.lastInput > threshold {
-		pause, d.resumedAt = now-d.lastInput, now
+		pause = now - d.lastInput
+		d.resumedAt = now
 		d.latest = pause
 	}
-	d.lastInput, d.started = now, true
+	d.lastInput = now
+	d.started = true
 	return pause
 }
 

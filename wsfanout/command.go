@@ -150,7 +150,7 @@ func (cm *commander) execute(cmd *command) (wait func(context.Context) error, er
 		var c *Conn
 		cm.delivery.WithLock(func() { c = cm.delivery.conns.byID[cmd.Conn] })
 		switch {
-		case c == nil || c.sock.Closing() || cmd.Op == opSend && c.kind == inProcess:
+		case c == nil || c.sock.Closing() || (cmd.Op == opSend && c.kind == inProcess):
 			return nil, ErrNoConn
 		case cmd.Op == opExists:
 			return nil, nil

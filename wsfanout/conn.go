@@ -120,7 +120,8 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	opts := c.hub.cfg.optionsOfAll(topics)
 	var err error
 	var started []chan struct{}
-	d, timeout := c.hub.delivery, c.hub.cfg.timeouts.start
+	d := c.hub.delivery
+	timeout := c.hub.cfg.timeouts.start
 	d.WithLock(func() {
 		err, started = c.subscribeLocked(topics, opts), d.StartingLocked(&c.out, topics)
 		if d.AwaitedLocked(c.overdue) {
@@ -348,18 +349,31 @@ func (c *Conn) logFailure(msg string, err error) {
 func (c *Conn) register() (refusal, bool) {
 	h := c.hub
 	var old *Conn
-	refused, revoked, added := false, false, false
+	refused := false
+	revoked := false
+	added := false
 	hello := sock.Text(frame.Marshal(frame.Server{
-		Type: frame.Hello, Conn: c.id, Node: h.cfg.Node, Version: h.cfg.Version, Config: h.cfg.ConfigVersion,
-		Protocol: frame.Version, Expires: millisUntil(c.identity.Expires),
-		Binary: c.sock.Binary(), Ping: h.cfg.PingInterval.Milliseconds(),
+		Type:     frame.Hello,
+		Conn:     c.id,
+		Node:     h.cfg.Node,
+		Version:  h.cfg.Version,
+		Config:   h.cfg.ConfigVersion,
+		Protocol: frame.Version,
+		Expires:  millisUntil(c.identity.Expires),
+		Binary:   c.sock.Binary(),
+		Ping:     h.cfg.PingInterval.Milliseconds(),
 		Limits: &frame.Limits{
-			Frame: h.cfg.MaxFrame, Frames: h.cfg.MaxPerSecond, Bytes: h.cfg.MaxBytesPerSecond, Topics: c.maxTopics(),
-			Requests: h.cfg.MaxRequests, Queue: h.cfg.queueLimit(), History: frame.MaxHistory,
+			Frame:    h.cfg.MaxFrame,
+			Frames:   h.cfg.MaxPerSecond,
+			Bytes:    h.cfg.MaxBytesPerSecond,
+			Topics:   c.maxTopics(),
+			Requests: h.cfg.MaxRequests,
+			Queue:    h.cfg.queueLimit(),
+			History:  frame.MaxHistory,
 		},
 	}))
 	h.delivery.WithLock(func() {
-		if refused = !c.stays && !h.admission.accepts() || c.authStart < h.revoker.lostAt; refused {
+		if refused = (!c.stays && !h.admission.accepts()) || c.authStart < h.revoker.lostAt; refused {
 			return
 		}
 		if revoked = h.revoker.revoked.matches(c.identity, c.authStart); revoked {

@@ -57,9 +57,14 @@ func newDeviceCursor(c *Conn, device, topic string) *deviceCursor {
 	// The key is a stored format. It is a hash because a device's name is often a credential.
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d:%s%d:%s%s", len(c.identity.User), c.identity.User, len(device), device, topic))
 	return &deviceCursor{
-		store: h.cfg.Cursors, log: h.log, tasks: &h.proto.tasks, commands: &h.commands,
+		store:    h.cfg.Cursors,
+		log:      h.log,
+		tasks:    &h.proto.tasks,
+		commands: &h.commands,
 		timeouts: &h.cfg.timeouts,
-		key:      fmt.Sprintf("wsfanout/cursor/%x", sum), connID: c.id, hurry: make(chan struct{}),
+		key:      fmt.Sprintf("wsfanout/cursor/%x", sum),
+		connID:   c.id,
+		hurry:    make(chan struct{}),
 	}
 }
 
@@ -101,7 +106,8 @@ func (d *deviceCursor) read(ctx context.Context) error {
 
 // claim stores the subscription's first cursor in place of that of an ended connection.
 func (d *deviceCursor) claim(ctx context.Context, at string) error {
-	d.acked, d.saved = at, at // Subscribe has not returned, so nothing calls ack.
+	d.acked = at
+	d.saved = at // Subscribe has not returned, so nothing calls ack.
 	return d.update(ctx, func(r *deviceRecord) { r.claim(d.connID, at, d.ended, time.Now()) })
 }
 
@@ -185,7 +191,7 @@ func (d *deviceCursor) save(ctx context.Context) {
 		case <-d.hurry:
 		case <-ctx.Done():
 		}
-		giveUp = ctx.Err() != nil || last && err != nil
+		giveUp = ctx.Err() != nil || (last && err != nil)
 	}
 }
 

@@ -118,7 +118,8 @@ func (r *deviceRecord) set(conn, at string, now time.Time) {
 // claim is set for a new subscription, which takes the place of an ended one. A cursor that it
 // has taken from the record keeps its time, so that it does not seem to be ahead of the others.
 func (r *deviceRecord) claim(conn, at string, ended map[string]bool, now time.Time) {
-	reached, pos := now.UnixMilli(), deviceClient{Cursor: at}.cursor().Pos
+	reached := now.UnixMilli()
+	pos := deviceClient{Cursor: at}.cursor().Pos
 	for _, c := range r.Clients {
 		if c.cursor().Pos == pos {
 			reached = min(reached, c.Saved)
@@ -132,7 +133,8 @@ func (r *deviceRecord) claim(conn, at string, ended map[string]bool, now time.Ti
 // advance is set for a connection that has received messages. It marks the clients that it passes.
 func (r *deviceRecord) advance(conn, at string, now time.Time) {
 	r.set(conn, at, now)
-	others, own := r.Clients[:len(r.Clients)-1], r.Clients[len(r.Clients)-1]
+	others := r.Clients[:len(r.Clients)-1]
+	own := r.Clients[len(r.Clients)-1]
 	for i, c := range others {
 		if c.Passed == 0 && c.cursor().Pos != own.cursor().Pos && c.compare(own) < 0 {
 			others[i].Passed = own.Saved

@@ -28,7 +28,8 @@ func (c *Conn) enqueue(ctx context.Context, next *call) {
 
 // startCallsLocked starts the calls that may run, and drops an empty queue. It requires c.mu.
 func (c *Conn) startCallsLocked() {
-	q, limit := c.calls, c.hub.cfg.MaxRequests
+	q := c.calls
+	limit := c.hub.cfg.MaxRequests
 	for next := q.next(limit); next != nil; next = q.next(limit) {
 		ctx, cancel := c.sock.Bind(c.values)
 		next.cancel = cancel

@@ -46,7 +46,8 @@ func (ch *connHandler) beginEventSource(w http.ResponseWriter, r *http.Request, 
 		return nil
 	}
 	e := &eventSourceState{
-		topics: map[string]*follow.Topic{}, named: slices.Compact(slices.Sorted(slices.Values(q["topic"]))),
+		topics: map[string]*follow.Topic{},
+		named:  slices.Compact(slices.Sorted(slices.Values(q["topic"]))),
 		opened: time.Now(),
 	}
 	header := r.Header.Get("Last-Event-ID")
@@ -114,7 +115,8 @@ func (e *eventSourceState) appendFrame(b, payload []byte) []byte {
 		return b
 	}
 	if !e.opened.IsZero() && time.Since(e.opened) > unclaimedAge {
-		e.unclaimed, e.opened = cursor.EventID{}, time.Time{}
+		e.unclaimed = cursor.EventID{}
+		e.opened = time.Time{}
 	}
 	t := e.topics[f.Topic]
 	switch f.Type {

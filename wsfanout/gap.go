@@ -59,7 +59,12 @@ func adaptFill(log *slog.Logger, fill fillFunc) delivery.FillFunc {
 		var messages []Message
 		err := callRecovering(log, "OnGap", func() (err error) {
 			messages, err = fill(ctx, Gap{
-				Identity: c.Identity(), ConnID: c.id, Topic: g.Topic, Reason: g.Reason, After: g.After, Since: g.Since,
+				Identity: c.Identity(),
+				ConnID:   c.id,
+				Topic:    g.Topic,
+				Reason:   g.Reason,
+				After:    g.After,
+				Since:    g.Since,
 				Position: Position{Epoch: g.Position.Epoch, Offset: g.Position.Offset},
 			})
 			return err

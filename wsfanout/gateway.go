@@ -128,7 +128,8 @@ func (g gatewayConn) Authorize(ctx context.Context, topic string) string {
 }
 
 func (g gatewayConn) Expire(topic string, at time.Time) {
-	c, state := g.c, g.c.gateway
+	c := g.c
+	state := g.c.gateway
 	c.hub.delivery.WithLock(func() {
 		state.cancelExpiryLocked(topic)
 		if at.IsZero() || c.out.Subs[topic] == nil {

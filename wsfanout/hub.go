@@ -48,28 +48,51 @@ func New(cfg Config) (*Hub, error) {
 	cfg.setDefaults()
 	h := &Hub{clock: newClock(), cfg: cfg, log: cfg.Logger}
 	h.pool = sock.NewPool(sock.Config{
-		MaxPending: maxPending, HighWater: highWater, Compress: cfg.Compress, ReadLimit: cfg.MaxFrame, PingInterval: cfg.PingInterval,
-		Ping: sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),
+		MaxPending:   maxPending,
+		HighWater:    highWater,
+		Compress:     cfg.Compress,
+		ReadLimit:    cfg.MaxFrame,
+		PingInterval: cfg.PingInterval,
+		Ping:         sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),
 	})
 	pr := &h.proto
 	h.delivery = newLocalConns(delivery.New(pr, delivery.Config{
-		Logger: h.log, Pool: h.pool, Spawn: pr.tasks.spawn, Done: h.life.Done(), MaxPresence: cfg.MaxPresence,
-		Fill: adaptFill(h.log, h.cfg.fillFunc()), NoStartMarkers: cfg.OnGap != nil,
+		Logger:         h.log,
+		Pool:           h.pool,
+		Spawn:          pr.tasks.spawn,
+		Done:           h.life.Done(),
+		MaxPresence:    cfg.MaxPresence,
+		Fill:           adaptFill(h.log, h.cfg.fillFunc()),
+		NoStartMarkers: cfg.OnGap != nil,
 	}))
 	h.proto = protocol{
-		clock: h.clock, cfg: &h.cfg, log: h.log, life: &h.life, count: &h.count, delivery: h.delivery,
+		clock:    h.clock,
+		cfg:      &h.cfg,
+		log:      h.log,
+		life:     &h.life,
+		count:    &h.count,
+		delivery: h.delivery,
 	}
 	pr.connect(&h.revoker.revoked)
 	pr.peers.bus = h.newBus()
 	h.admission = admission{mu: &pr.mu, started: make(chan struct{})}
 	h.auth = authGate{limit: cfg.MaxAuthCalls, stopping: make(chan struct{})}
 	h.publisher = publisher{
-		cfg: &h.cfg, done: h.life.Done(), count: &h.count, proto: pr, delivery: h.delivery,
+		cfg:      &h.cfg,
+		done:     h.life.Done(),
+		count:    &h.count,
+		proto:    pr,
+		delivery: h.delivery,
 	}
 	h.revoker = revoker{clock: h.clock, mu: &pr.mu, peers: &pr.peers, delivery: h.delivery}
 	h.commands = commander{
-		cfg: &h.cfg, log: h.log, life: &h.life, proto: pr, delivery: h.delivery,
-		revoker: &h.revoker, streams: &h.streams,
+		cfg:      &h.cfg,
+		log:      h.log,
+		life:     &h.life,
+		proto:    pr,
+		delivery: h.delivery,
+		revoker:  &h.revoker,
+		streams:  &h.streams,
 	}
 	return h, nil
 }

@@ -22,7 +22,8 @@ import (
 // handleFrame takes one frame from the client. It responds to a ping or a cancel frame itself, and
 // queues a call for any other. It returns when the next frame may be read.
 func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
-	f, size := &clientFrame{}, len(b)
+	f := &clientFrame{}
+	size := len(b)
 	next := &call{size: size + frame.CallOverhead}
 	if code, reason := f.decode(b, text, c.sock.Binary()); code != 0 {
 		next.run = func(context.Context) { c.sock.Close(code, reason) } // after the earlier frames
@@ -51,7 +52,8 @@ func (c *Conn) submit(ctx context.Context, next *call, typ string, size int, run
 	switch typ {
 	case frame.Refresh:
 		c.refreshes.Add(1)
-		next.lane, next.run = laneRefresh, func(ctx context.Context) {
+		next.lane = laneRefresh
+		next.run = func(ctx context.Context) {
 			defer c.endRefresh()
 			if c.applyRateLimits(ctx, size, true) {
 				run(ctx)
@@ -95,7 +97,8 @@ func (f *clientFrame) decode(b []byte, text, allowBinary bool) (code int, reason
 	case !text:
 		var data []byte
 		data, err = frame.DecodeBinary(b, &f.Client)
-		f.Data, f.binary = data, true
+		f.Data = data
+		f.binary = true
 	case !utf8.Valid(b):
 		return closeNotUTF8, "a text frame is not valid UTF-8"
 	default:
@@ -306,11 +309,14 @@ func (c *Conn) onPublish(ctx context.Context, f *clientFrame) {
 	case c.hub.cfg.OnMessage == nil:
 		done.Code, done.Error = clientVisible(ErrForbidden)
 	case c.hub.cfg.checkTopic(f.Topic) != nil:
-		done.Code, done.Error = frame.BadTopic, "malformed topic"
+		done.Code = frame.BadTopic
+		done.Error = "malformed topic"
 	case len(f.ID) > frame.MaxID || strings.Contains(f.ID, "\x00"):
-		done.Code, done.Error = frame.BadID, fmt.Sprintf("the ID must have at most %d bytes and no NUL", frame.MaxID)
-	case err != nil || len(f.Data) == 0 && !f.binary:
-		done.Code, done.Error = frame.BadData, "malformed data"
+		done.Code = frame.BadID
+		done.Error = fmt.Sprintf("the ID must have at most %d bytes and no NUL", frame.MaxID)
+	case err != nil || (len(f.Data) == 0 && !f.binary):
+		done.Code = frame.BadData
+		done.Error = "malformed data"
 	default:
 		if f.ID != "" {
 			ctx = context.WithValue(ctx, publishIDKey{}, f.ID)
@@ -331,13 +337,17 @@ func (c *Conn) onRequest(ctx context.Context, f *clientFrame) {
 	case c.sock.Closing():
 		return
 	case ctx.Err() != nil:
-		done.Code, done.Error = frame.Canceled, frame.Canceled
+		done.Code = frame.Canceled
+		done.Error = frame.Canceled
 	case c.hub.cfg.OnRequest == nil:
-		done.Code, done.Error = frame.Unsupported, "the server takes no requests"
+		done.Code = frame.Unsupported
+		done.Error = "the server takes no requests"
 	case f.Method == "" || len(f.Method) > maxMethodLen:
-		done.Code, done.Error = frame.BadMethod, fmt.Sprintf("the method must have 1 to %d bytes", maxMethodLen)
+		done.Code = frame.BadMethod
+		done.Error = fmt.Sprintf("the method must have 1 to %d bytes", maxMethodLen)
 	case err != nil:
-		done.Code, done.Error = frame.BadData, "malformed data"
+		done.Code = frame.BadData
+		done.Error = "malformed data"
 	default:
 		reply, err := c.hub.cfg.OnRequest(ctx, c, f.Method, data)
 		if err == nil && len(reply) > c.hub.cfg.MaxMessage {
@@ -345,7 +355,8 @@ func (c *Conn) onRequest(ctx context.Context, f *clientFrame) {
 				ErrTooLarge, f.Method, len(reply), c.hub.cfg.MaxMessage)
 		}
 		if err != nil && ctx.Err() != nil && !c.sock.Closing() {
-			done.Code, done.Error = frame.Canceled, frame.Canceled
+			done.Code = frame.Canceled
+			done.Error = frame.Canceled
 		} else if err != nil {
 			done.Code, done.Error = c.reportFailure("OnRequest failed", err)
 		} else if len(reply) > 0 && f.Ref != 0 {

@@ -18,10 +18,12 @@ import (
 
 // Inspect connects the Hub to the console. Programs have no use for its result.
 func (h *Hub) Inspect() inspect.Part {
-	local, topics := inspector{h.clock, h.delivery}, topicInspector{h.Position, h.History, h.Home}
+	local := inspector{h.clock, h.delivery}
+	topics := topicInspector{h.Position, h.History, h.Home}
 	const reason = "disconnected by an operator"
 	return inspect.Part{
-		Owner: h, Stats: func() any { return h.Stats() },
+		Owner: h,
+		Stats: func() any { return h.Stats() },
 		Lists: map[string]inspect.List{
 			"topics by subscribers": {Read: local.busiest(func(t topicRow) float64 { return float64(t.Subscribers) })},
 			"topics by rate":        {Read: local.busiest(func(t topicRow) float64 { return float64(t.Rate) })},
@@ -32,12 +34,14 @@ func (h *Hub) Inspect() inspect.Part {
 			"messages":              {Read: topics.messages, Shared: true, Private: true},
 		},
 		Actions: []inspect.Action{{
-			Name: "disconnect", Prompt: "ID of the connection",
+			Name:   "disconnect",
+			Prompt: "ID of the connection",
 			Run: func(ctx context.Context, id string) error {
 				return h.CloseConn(ctx, id, &CloseOptions{Reason: reason})
 			},
 		}, {
-			Name: "disconnect user", Prompt: "name of the user",
+			Name:   "disconnect user",
+			Prompt: "name of the user",
 			Run: func(ctx context.Context, user string) error {
 				if user == "" { // an empty field must not close all anonymous connections
 					return errors.New("wsfanout: the user's name is empty: give a name")
@@ -89,12 +93,15 @@ type topicRow struct {
 // busiest returns a list of topics in descending order of score. It has only one page.
 func (in inspector) busiest(score func(topicRow) float64) func(context.Context, inspect.Request) (inspect.Page, error) {
 	return func(_ context.Context, r inspect.Request) (page inspect.Page, _ error) {
-		top := inspect.Top[topicRow]{N: r.Limit + 1, Compare: func(a, b topicRow) int {
-			if c := cmp.Or(cmp.Compare(score(b), score(a)), b.Subscribers-a.Subscribers); c != 0 {
-				return c
-			}
-			return strings.Compare(a.Topic, b.Topic)
-		}}
+		top := inspect.Top[topicRow]{
+			N: r.Limit + 1,
+			Compare: func(a, b topicRow) int {
+				if c := cmp.Or(cmp.Compare(score(b), score(a)), b.Subscribers-a.Subscribers); c != 0 {
+					return c
+				}
+				return strings.Compare(a.Topic, b.Topic)
+			},
+		}
 		d, now := in.delivery, in.now()
 		visit := func(name string, t *delivery.Topic) {
 			if t != nil && strings.Contains(name, r.Find) {

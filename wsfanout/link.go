@@ -194,7 +194,10 @@ func (l *link) discard() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.encoder.Frame()
-	l.items, l.queued, l.bulk, l.pieces = nil, 0, nil, nil
+	l.items = nil
+	l.queued = 0
+	l.bulk = nil
+	l.pieces = nil
 	l.ephemeral.discard()
 }
 
@@ -256,7 +259,8 @@ func (p *peer) postQueued(ctx context.Context, spare []linkItem) []linkItem {
 			p.mu.Unlock()
 			return spare
 		}
-		p.items, p.queued, p.posting = spare, 0, p.queued
+		p.items = spare
+		p.queued, p.posting = 0, p.queued
 		p.mu.Unlock()
 		for _, it := range items {
 			if it.control != nil {

@@ -53,7 +53,11 @@ func (b *ephemeralBacklog) forget(end int64) {
 	}
 }
 
-func (b *ephemeralBacklog) discard() { b.groups, b.waiting, b.ungrouped = nil, 0, 0 }
+func (b *ephemeralBacklog) discard() {
+	b.groups = nil
+	b.waiting = 0
+	b.ungrouped = 0
+}
 
 // admitEphemeral counts an ephemeral message, or returns false if it must be dropped. The caller
 // holds p.mu.

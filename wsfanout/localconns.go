@@ -14,9 +14,14 @@ type localConns struct {
 }
 
 func newLocalConns(d *delivery.Delivery) *localConns {
-	return &localConns{Delivery: d, conns: connRegistry{
-		all: map[*Conn]struct{}{}, byID: map[string]*Conn{}, byUser: map[string]map[*Conn]struct{}{},
-	}}
+	return &localConns{
+		Delivery: d,
+		conns: connRegistry{
+			all:    map[*Conn]struct{}{},
+			byID:   map[string]*Conn{},
+			byUser: map[string]map[*Conn]struct{}{},
+		},
+	}
 }
 
 // connOwner implements delivery.Owner, whose methods Conn must not export.
@@ -35,8 +40,11 @@ func (c connOwner) Subscribed(s *delivery.Subscriber) {
 // initDelivery derives c.out from the other fields of a new connection.
 func (c *Conn) initDelivery() {
 	c.out = delivery.Client{
-		Owner: connOwner{c}, Sock: c.sock, InProcess: c.kind == inProcess, Translated: c.kind == translated,
-		Subs: map[string]*delivery.Subscriber{},
+		Owner:      connOwner{c},
+		Sock:       c.sock,
+		InProcess:  c.kind == inProcess,
+		Translated: c.kind == translated,
+		Subs:       map[string]*delivery.Subscriber{},
 	}
 	if g := c.gateway; g != nil && g.perConn {
 		c.out.PerConn = &delivery.Memberships{Name: g.ext.Member, ByTopic: map[string]string{}}

@@ -89,7 +89,7 @@ func (ps *peers) busOnly(linked []string) []string {
 // busToLocked returns the bus if it is the way to a hub, and nil if the transport is. The bus is
 // preferred, because a hub joins it before it handles its links.
 func (ps *peers) busToLocked(id string) *bus.Bus {
-	if ps.bus == nil || slices.Contains(ps.lastAlive, id) && !slices.Contains(ps.bus.Members(), id) {
+	if ps.bus == nil || (slices.Contains(ps.lastAlive, id) && !slices.Contains(ps.bus.Members(), id)) {
 		return nil
 	}
 	return ps.bus

@@ -33,16 +33,20 @@ type peer struct {
 // that may have changed the view.
 func (p *peer) applyStatusLocked(c *control) (changed bool) {
 	if (c.Hello != 0 || c.Ack != 0) && p.joining != c.Joining {
-		p.joining, changed = c.Joining, true
+		p.joining = c.Joining
+		changed = true
 	}
 	if c.Drain && !p.draining {
-		p.draining, changed = true, true
+		p.draining = true
+		changed = true
 	}
 	if c.Left {
-		p.left, changed = true, true
+		p.left = true
+		changed = true
 	}
 	if c.Stopped {
-		p.stopped, changed = true, true
+		p.stopped = true
+		changed = true
 	}
 	return changed
 }

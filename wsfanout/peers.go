@@ -70,7 +70,8 @@ func (ps *peers) peerLocked(id string) *peer {
 	p := ps.byID[id]
 	if p == nil {
 		p = &peer{id: id, env: &ps.linkEnv, firstSeen: ps.now(), helloSentAt: -helloRetryInterval}
-		p.wake, p.encoder = make(chan struct{}, 1), wire.Encoder{Version: wire.V1, Prefix: protocolPrefix}
+		p.wake = make(chan struct{}, 1)
+		p.encoder = wire.Encoder{Version: wire.V1, Prefix: protocolPrefix}
 		ps.byID[id] = p
 	}
 	return p
@@ -315,12 +316,12 @@ func (ps *peers) greetMembers() (updateView bool) {
 		}
 		updateView = updateView || p.interrupted
 		if p.runsHub {
-			if p.ackReceivedAt == 0 && now-p.helloSentAt >= helloRetryInterval || now-p.helloSentAt >= helloRefreshInterval {
+			if (p.ackReceivedAt == 0 && now-p.helloSentAt >= helloRetryInterval) || now-p.helloSentAt >= helloRefreshInterval {
 				ps.greetLocked(p)
 			}
 			continue
 		}
-		if p.helloSentAt == -helloRetryInterval || now-p.firstSeen < ps.timeouts.hello && now-p.helloSentAt >= helloRetryInterval {
+		if p.helloSentAt == -helloRetryInterval || (now-p.firstSeen < ps.timeouts.hello && now-p.helloSentAt >= helloRetryInterval) {
 			ps.greetLocked(p)
 		}
 		updateView = updateView || now-p.firstSeen < ps.timeouts.hello+4*tickInterval

@@ -118,7 +118,9 @@ func (c *Config) optionsOfAll(topics []string) []TopicOptions {
 
 func (o TopicOptions) forDelivery() delivery.Options {
 	return delivery.Options{
-		Slow: delivery.SlowPolicy(o.Slow), MaxLag: o.MaxLag,
-		Told: o.Presence == Told, Hidden: o.Presence == Hidden,
+		Slow:   delivery.SlowPolicy(o.Slow),
+		MaxLag: o.MaxLag,
+		Told:   o.Presence == Told,
+		Hidden: o.Presence == Hidden,
 	}
 }

@@ -58,23 +58,39 @@ func (pr *protocol) connect(revoked *revocationLog) {
 	pr.ready = make(chan struct{})
 	for i := range pr.mu {
 		s := &pr.mu[i]
-		s.waiting, s.epochs, s.peers = map[home.Handle]*publishCall{}, map[home.Term]string{}, map[string]*peer{}
+		s.waiting = map[home.Handle]*publishCall{}
+		s.epochs = map[home.Term]string{}
+		s.peers = map[string]*peer{}
 	}
 	pr.tasks.mu = &pr.mu
 	pr.reauth = reauthorizer{
-		clock: pr.clock, cfg: pr.cfg, log: pr.log, mu: &pr.mu, tasks: &pr.tasks,
-		peers: &pr.peers, delivery: pr.delivery,
+		clock:    pr.clock,
+		cfg:      pr.cfg,
+		log:      pr.log,
+		mu:       &pr.mu,
+		tasks:    &pr.tasks,
+		peers:    &pr.peers,
+		delivery: pr.delivery,
 	}
 	pr.peers = peers{
 		linkEnv: linkEnv{
-			clock: pr.clock, transport: pr.cfg.Transport, log: pr.log, mu: &pr.mu, tasks: &pr.tasks,
-			revoked: revoked, maxBacklog: maxPeerBacklog,
+			clock:          pr.clock,
+			transport:      pr.cfg.Transport,
+			log:            pr.log,
+			mu:             &pr.mu,
+			tasks:          &pr.tasks,
+			revoked:        revoked,
+			maxBacklog:     maxPeerBacklog,
 			onBehindLocked: pr.reportBacklogLocked,
 			onCaughtUp:     func(p *peer) { pr.input(func() { pr.reportBacklogLocked(p) }) },
 		},
-		life: pr.life, pause: &pr.pause, timeouts: &pr.cfg.timeouts,
-		wire: wire.Newest, byID: map[string]*peer{},
-		onRejoinLocked: pr.reauth.beginLocked, onResyncLocked: pr.resyncLocked,
+		life:           pr.life,
+		pause:          &pr.pause,
+		timeouts:       &pr.cfg.timeouts,
+		wire:           wire.Newest,
+		byID:           map[string]*peer{},
+		onRejoinLocked: pr.reauth.beginLocked,
+		onResyncLocked: pr.resyncLocked,
 	}
 }
 
@@ -82,17 +98,21 @@ func (pr *protocol) connect(revoked *revocationLog) {
 // then creates the engine. It returns false if the hub stops first.
 func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (bool, error) {
 	cfg := home.Config{
-		MinCopies: pr.cfg.MinCopies, MinMembers: pr.cfg.MinMembers,
-		Partitions: pr.partitions, Shards: shardCount, Hold: pr.cfg.timeouts.backfill,
-		NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
-		Format:    func(id string) wire.Version { return pr.peers.peerLocked(id).version() },
+		MinCopies:  pr.cfg.MinCopies,
+		MinMembers: pr.cfg.MinMembers,
+		Partitions: pr.partitions,
+		Shards:     shardCount,
+		Hold:       pr.cfg.timeouts.backfill,
+		NodeBytes:  int(min(pr.cfg.MaxMemory, math.MaxInt)),
+		Format:     func(id string) wire.Version { return pr.peers.peerLocked(id).version() },
 	}
 	if t := pr.cfg.Transport; t == nil && pr.cfg.Broker != nil {
 		cfg.ID = "hub-" + rand.Text()[:12]
 	} else if t == nil {
 		cfg.ID = "solo-" + rand.Text()[:12]
 		// A hub without a transport has no peers to wait for.
-		cfg.SoloDelay, cfg.Retry = time.Nanosecond, tickInterval/2
+		cfg.SoloDelay = time.Nanosecond
+		cfg.Retry = tickInterval / 2
 	} else {
 		poll := time.NewTicker(tickInterval)
 		defer poll.Stop()
@@ -125,7 +145,8 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 		if err != nil {
 			return false, fmt.Errorf("wsfanout: %w", err)
 		}
-		pr.node, pr.mesh = node, node
+		pr.node = node
+		pr.mesh = node
 		for i := range pr.mu {
 			pr.mu[i].engine = node.Shard(i)
 		}

@@ -116,13 +116,13 @@ func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byt
 	if len(data) > pb.cfg.MaxMessage {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), pb.cfg.MaxMessage)
 	}
-	if len(o.ID) > maxIDLen || !utf8.ValidString(o.ID) || o.ID != "" && o.ID[0] == 0 {
+	if len(o.ID) > maxIDLen || !utf8.ValidString(o.ID) || (o.ID != "" && o.ID[0] == 0) {
 		return nil, fmt.Errorf("wsfanout: publish: ID %q is not UTF-8 of at most %d bytes, or begins with NUL",
 			o.ID, maxIDLen)
 	}
 	e := delivery.Envelope{ExceptUsers: o.ExceptUsers, ExceptConns: o.ExceptConns, ConflateKey: o.ConflateKey, Data: data}
 	raw := e.Encode(generatedIDLen)
-	if b := pb.cfg.Broker; len(raw) > pb.cfg.MaxMessage+64<<10 || b != nil && len(raw) > b.MaxData()-brokerHeader+1 {
+	if b := pb.cfg.Broker; len(raw) > pb.cfg.MaxMessage+64<<10 || (b != nil && len(raw) > b.MaxData()-brokerHeader+1) {
 		return nil, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, len(raw)-len(data))
 	}
 	return raw, nil
@@ -139,7 +139,8 @@ func appendID(b []byte) []byte {
 		if i%12 == 0 {
 			bits = rand.Uint64()
 		}
-		b, bits = append(b, alphabet[bits&31]), bits>>5
+		b = append(b, alphabet[bits&31])
+		bits = bits >> 5
 	}
 	return b
 }
@@ -246,6 +247,7 @@ func (s *shard) endLocked(c *publishCall, result PublishResult) {
 		close(s.windowOpen)
 		s.windowOpen = nil
 	}
-	c.result, c.shard = result, nil
+	c.result = result
+	c.shard = nil
 	c.waiter.finish()
 }

@@ -145,7 +145,8 @@ func (r *reauthorizer) checkTimeout() {
 
 func (r *reauthorizer) endWaitLocked() {
 	r.awaited = nil
-	round, ask := r.round, r.askApp
+	round := r.round
+	ask := r.askApp
 	r.tasks.spawnLocked(func(ctx context.Context) {
 		if !ask {
 			r.delivery.WithLock(func() {

@@ -23,7 +23,8 @@ func millisUntil(t time.Time) int64 {
 func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Ref: f.Ref}
 	if !c.hub.cfg.refreshes() {
-		done.Code, done.Error = frame.Unsupported, "the server cannot refresh credentials"
+		done.Code = frame.Unsupported
+		done.Error = "the server cannot refresh credentials"
 	} else if err := c.refresh(ctx, f.Token); err != nil {
 		c.logFailure("credentials not refreshed", err)
 		done.Code, done.Error = clientVisible(err)

@@ -90,7 +90,8 @@ func (l *refusalLimiter) allow(cause string, now time.Duration) (suppressed int,
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.next == nil {
-		l.next, l.suppressed = map[string]time.Duration{}, map[string]int{}
+		l.next = map[string]time.Duration{}
+		l.suppressed = map[string]int{}
 	}
 	if now < l.next[cause] {
 		l.suppressed[cause]++

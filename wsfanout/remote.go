@@ -196,7 +196,8 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited 
 	try := func(delayed bool) {
 		// A later removal may have overtaken a delayed subscription, and must not be undone.
 		if delayed && cmd.Op == opSubscribe {
-			cmd, b = cmd.without(cm.revoker.revoked.removedSince(cmd.User, known, began)), nil
+			cmd = cmd.without(cm.revoker.revoked.removedSince(cmd.User, known, began))
+			b = nil
 		}
 		if b == nil {
 			b = commandMessage{ID: id, Command: cmd}.encode()

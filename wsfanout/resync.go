@@ -16,11 +16,12 @@ func (p *peer) interrupt() {
 // resumeLocked repairs a link that was interrupted or may have lost frames, and asks the peer to do
 // the same (R24). It must run as an input of the protocol, before the peer's next frame is handled.
 func (ps *peers) resumeLocked(p *peer) {
-	if !p.interrupted && !p.mayHaveLost || p.left || p.stopped {
+	if (!p.interrupted && !p.mayHaveLost) || p.left || p.stopped {
 		return
 	}
 	ps.log.Warn("messages between two hubs may have been lost; resynchronizing", "peer", p.id)
-	p.interrupted, p.mayHaveLost = false, false
+	p.interrupted = false
+	p.mayHaveLost = false
 	// The peer may have missed the response from which revocation times are counted. Both hubs
 	// count from this one, whose number is too low to end a pending reauthorization.
 	c := ps.respondLocked(p, 1)

@@ -53,7 +53,8 @@ func (r *revocationLog) add(v *revocation, now time.Duration) bool {
 		return false
 	}
 	if r.ids == nil {
-		r.ids, r.byUser = map[string]bool{}, map[string][]*revocation{}
+		r.ids = map[string]bool{}
+		r.byUser = map[string][]*revocation{}
 	}
 	list := &r.removals
 	if len(v.Topics) == 0 {

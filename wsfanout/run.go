@@ -40,7 +40,8 @@ func (h *Hub) Run(ctx context.Context) error {
 	pool.Go(func() { h.pool.Run(poolCtx) })
 
 	changed := make(chan struct{}, 1)
-	stopNotify, stopHandle := func() {}, func() {}
+	stopNotify := func() {}
+	stopHandle := func() {}
 	if h.cfg.Transport != nil {
 		stopNotify = h.cfg.Transport.Notify(changed)
 	}
@@ -179,7 +180,8 @@ func (h *Hub) followServing() {
 			if suspend && !c.stays {
 				c.sendAway(closeTryLater, reasonNotServing)
 			} else if !suspend && c.pausesWithNode() {
-				c.out.Held, held = true, true
+				c.out.Held = true
+				held = true
 			}
 		}
 	})
@@ -228,7 +230,7 @@ func (h *Hub) drain(ctx context.Context) bool {
 		if mesh := h.proto.mesh; mesh == nil || mesh.HandedOver() {
 			h.proto.ended = true // On a busy node, some publish would always be in flight.
 		}
-		return alone() && h.proto.broker == nil || h.proto.node.MayLeave()
+		return (alone() && h.proto.broker == nil) || h.proto.node.MayLeave()
 	})
 	if ok {
 		h.proto.input(func() {

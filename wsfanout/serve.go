@@ -80,7 +80,8 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if g, ok := w.(gateway.Writer); ok {
-		ch.kind, ch.gateway = translated, &gatewayState{Session: g.Session}
+		ch.kind = translated
+		ch.gateway = &gatewayState{Session: g.Session}
 		ch.serveWebSocket(g.ResponseWriter, r, nil)
 		return
 	}
@@ -140,7 +141,8 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 	if ch.gateway != nil {
 		ch.authenticateGateway(r)
 	}
-	ctx, obstacle := context.Background(), ""
+	ctx := context.Background()
+	obstacle := ""
 	if !h.cfg.NoRequestValues {
 		ctx, obstacle = reqctx.Detach(r.Context())
 	}
@@ -376,9 +378,17 @@ func (ch *connHandler) open(ctx, values context.Context) {
 		return
 	}
 	c := &Conn{
-		hub: h, id: h.newConnID(), identity: ch.identity, sock: ch.sock, number: ch.number, authStart: ch.authStart,
-		values: values, kind: ch.kind, gateway: ch.gateway,
-		frameRate: newTokenBucket(h.cfg.MaxPerSecond), byteRate: newTokenBucket(h.cfg.MaxBytesPerSecond),
+		hub:       h,
+		id:        h.newConnID(),
+		identity:  ch.identity,
+		sock:      ch.sock,
+		number:    ch.number,
+		authStart: ch.authStart,
+		values:    values,
+		kind:      ch.kind,
+		gateway:   ch.gateway,
+		frameRate: newTokenBucket(h.cfg.MaxPerSecond),
+		byteRate:  newTokenBucket(h.cfg.MaxBytesPerSecond),
 	}
 	c.initDelivery()
 	if ch.client != "" {

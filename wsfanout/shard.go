@@ -75,7 +75,8 @@ func (pr *protocol) unlockShard(s *shard) {
 		s.ackLocked(&out.Acks[i], pr.count)
 	}
 	sockets := pr.delivery.Shard(s.engine.Index())
-	inShard, flush := false, len(out.Events) > 0
+	inShard := false
+	flush := len(out.Events) > 0
 	for _, e := range out.Events {
 		if pr.delivery.EnqueueInShard(sockets, e) {
 			inShard = true

@@ -49,12 +49,19 @@ type Stats struct {
 func (h *Hub) Stats() Stats {
 	d := h.delivery.Count
 	s := Stats{
-		Conns:     int(h.admission.open.Load()),
-		Lagging:   int(d.Lagging.Load()),
-		Published: h.count.published.Load(), Acked: h.count.acked.Load(), Delivered: d.Delivered.Load(),
-		Fresh: d.Fresh.Load(), Resumed: d.Resumed.Load(), Gaps: d.Gaps.Load(),
-		Behind: d.Behind.Load(), Refused: h.count.refused.Load(),
-		Conflated: d.Conflated.Load(), Dropped: d.Dropped.Load(), Compressed: h.pool.Deflations(),
+		Conns:      int(h.admission.open.Load()),
+		Lagging:    int(d.Lagging.Load()),
+		Published:  h.count.published.Load(),
+		Acked:      h.count.acked.Load(),
+		Delivered:  d.Delivered.Load(),
+		Fresh:      d.Fresh.Load(),
+		Resumed:    d.Resumed.Load(),
+		Gaps:       d.Gaps.Load(),
+		Behind:     d.Behind.Load(),
+		Refused:    h.count.refused.Load(),
+		Conflated:  d.Conflated.Load(),
+		Dropped:    d.Dropped.Load(),
+		Compressed: h.pool.Deflations(),
 	}
 	h.delivery.WithLock(func() { s.Topics, s.Users = len(h.delivery.Topics), len(h.delivery.conns.byUser) })
 	h.proto.mu.Lock()
@@ -63,9 +70,19 @@ func (h *Hub) Stats() Stats {
 		return s
 	}
 	n := h.proto.node.Stats()
-	s.Settled, s.Homes, s.Solo, s.Orphans = h.proto.node.Settled() && h.proto.brokerErrLocked() == nil, n.Leading, n.Solo, n.Leaderless
-	s.Publishing, s.RingBytes, s.Terms, s.Epochs, s.Repairs = n.Publishing, n.RingBytes, n.Terms, n.Epochs, n.Repairs
-	s.Asked, s.TopicBytes, s.IDBytes, s.EvictedIDs = n.Requests, n.TopicBytes, n.IDBytes, n.EvictedIDs
+	s.Settled = h.proto.node.Settled() && h.proto.brokerErrLocked() == nil
+	s.Homes = n.Leading
+	s.Solo = n.Solo
+	s.Orphans = n.Leaderless
+	s.Publishing = n.Publishing
+	s.RingBytes = n.RingBytes
+	s.Terms = n.Terms
+	s.Epochs = n.Epochs
+	s.Repairs = n.Repairs
+	s.Asked = n.Requests
+	s.TopicBytes = n.TopicBytes
+	s.IDBytes = n.IDBytes
+	s.EvictedIDs = n.EvictedIDs
 	s.RingBytes += n.TopicBytes + n.IDBytes
 	return s
 }

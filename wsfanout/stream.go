@@ -222,7 +222,8 @@ func (ch *connHandler) writeStream(w http.ResponseWriter, r *http.Request, b []b
 		}
 		for _, f := range frames {
 			if code, reason, ok := f.CloseStatus(); ok {
-				b, last = appendEvent(b, frame.Marshal(frame.Stream{Type: frame.Close, Code: code, Reason: reason})), true
+				b = appendEvent(b, frame.Marshal(frame.Stream{Type: frame.Close, Code: code, Reason: reason}))
+				last = true
 			} else if plain != nil {
 				b = plain.appendFrame(b, f.Payload())
 			} else {

@@ -126,7 +126,12 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 		return nil, ErrClosed
 	}
 	c := &Conn{
-		hub: h, id: h.newConnID(), identity: o.Identity, sock: local, kind: inProcess, authStart: began,
+		hub:          h,
+		id:           h.newConnID(),
+		identity:     o.Identity,
+		sock:         local,
+		kind:         inProcess,
+		authStart:    began,
 		serverTopics: map[string]struct{}{topic: {}},
 		pendingAuth:  &pendingAuth{since: began},
 	}
@@ -184,7 +189,8 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 // admit registers the subscription for its user. That is undone as soon as the socket closes, so the
 // hub's shutdown does not depend on the application calling Close.
 func (s *Subscription) admit() (err error) {
-	c, leave := s.conn, func() {}
+	c := s.conn
+	leave := func() {}
 	if !c.stays {
 		if leave, err = s.enter(); err != nil {
 			return err
@@ -275,7 +281,7 @@ type endedError struct {
 func (e *endedError) Error() string { return "wsfanout: subscription ended: " + e.reason }
 
 func (e *endedError) Is(target error) bool {
-	return target == ErrClosed || target == ErrForbidden && e.code == closeRevoked
+	return target == ErrClosed || (target == ErrForbidden && e.code == closeRevoked)
 }
 
 // endError returns the error of a subscription whose socket is closing.
@@ -339,14 +345,18 @@ func (s *Subscription) step() (e Event, ok bool, err error) {
 	if verdict == follow.Hole {
 		s.request()
 	}
-	if verdict != follow.Deliver || f.Type == frame.Subscribed && f.Kind != frame.Lost {
+	if verdict != follow.Deliver || (f.Type == frame.Subscribed && f.Kind != frame.Lost) {
 		return e, false, err
 	}
-	e.Topic, e.Position = s.topic, Position{Epoch: f.Epoch, Offset: f.Offset}
+	e.Topic = s.topic
+	e.Position = Position{Epoch: f.Epoch, Offset: f.Offset}
 	if f.Type == frame.Subscribed || f.Type == frame.Gap {
 		e.Gap, e.Filled = cmp.Or(f.Reason, "unknown"), f.Filled
 	} else {
-		e.ID, e.Data, e.Ephemeral, e.Filled = f.ID, data, f.Type == frame.Ephemeral, f.Type == frame.Fill
+		e.ID = f.ID
+		e.Data = data
+		e.Ephemeral = f.Type == frame.Ephemeral
+		e.Filled = f.Type == frame.Fill
 	}
 	return e, true, nil
 }

@@ -24,10 +24,18 @@ type timeouts struct {
 }
 
 var defaultTimeouts = timeouts{
-	pause: 1500 * time.Millisecond, hello: 3 * time.Second, backfill: 2 * time.Second,
-	drain: 10 * time.Second, auth: 5 * time.Second, start: 5 * time.Second, query: 10 * time.Second,
-	command: 10 * time.Second, exists: 500 * time.Millisecond, flush: 2 * time.Second,
-	broker: 5 * time.Second, callback: 10 * time.Second,
+	pause:    1500 * time.Millisecond,
+	hello:    3 * time.Second,
+	backfill: 2 * time.Second,
+	drain:    10 * time.Second,
+	auth:     5 * time.Second,
+	start:    5 * time.Second,
+	query:    10 * time.Second,
+	command:  10 * time.Second,
+	exists:   500 * time.Millisecond,
+	flush:    2 * time.Second,
+	broker:   5 * time.Second,
+	callback: 10 * time.Second,
 }
 
 // A stretched hub waits for every member of its transport to run a hub. It keeps the bound on
@@ -36,9 +44,18 @@ func init() {
 	stretch.Register(func(h *Hub) {
 		const t = stretch.Timeout
 		h.cfg.timeouts = timeouts{
-			pause: t, hello: t, backfill: t, auth: t, start: t, query: t,
-			command: t, exists: t, flush: t, broker: t, callback: t,
-			drain: defaultTimeouts.drain,
+			pause:    t,
+			hello:    t,
+			backfill: t,
+			auth:     t,
+			start:    t,
+			query:    t,
+			command:  t,
+			exists:   t,
+			flush:    t,
+			broker:   t,
+			callback: t,
+			drain:    defaultTimeouts.drain,
 		}
 	})
 }

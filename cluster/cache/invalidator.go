@@ -327,8 +327,13 @@ type InvalidatorStats struct {
 func (inv *Invalidator) Stats() InvalidatorStats {
 	usable := inv.Usable()
 	return InvalidatorStats{
-		Name: inv.cfg.Name, Sent: inv.sent.Load(), Unconfirmed: inv.unconfirmed.Load(), Received: inv.received.Load(),
-		Flushes: inv.flushes.Load(), Discarded: inv.discarded.Load(), Bypassed: !usable,
+		Name:        inv.cfg.Name,
+		Sent:        inv.sent.Load(),
+		Unconfirmed: inv.unconfirmed.Load(),
+		Received:    inv.received.Load(),
+		Flushes:     inv.flushes.Load(),
+		Discarded:   inv.discarded.Load(),
+		Bypassed:    !usable,
 	}
 }
 

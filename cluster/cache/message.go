@@ -48,7 +48,7 @@ func decodeInvalidation(b []byte) (m invalidation) {
 	if len(b) > 1 && b[0] == opPrefix {
 		return invalidation{prefix: string(b[1:])}
 	}
-	if len(b) == 0 || b[0] != opKeys && b[0] != opTags {
+	if len(b) == 0 || (b[0] != opKeys && b[0] != opTags) {
 		return invalidation{all: true}
 	}
 	m.tags = b[0] == opTags

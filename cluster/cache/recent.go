@@ -24,7 +24,7 @@ type pattern struct {
 }
 
 func (p pattern) matches(s string) bool {
-	return p.text == s || p.isPrefix && strings.HasPrefix(s, p.text)
+	return p.text == s || (p.isPrefix && strings.HasPrefix(s, p.text))
 }
 
 // mark returns the position for a later call of covers.
@@ -41,7 +41,8 @@ func (r *recent) add(m invalidation) {
 	}
 	put := func(text string, isPrefix bool) {
 		if len(text) > recentBytes {
-			text, isPrefix = text[:recentBytes], true
+			text = text[:recentBytes]
+			isPrefix = true
 		}
 		r.ring[r.next%recentSize] = pattern{strings.Clone(text), isPrefix, m.tags}
 		r.next++
@@ -60,7 +61,7 @@ func (r *recent) covers(mark uint64, key string, tags []string) bool {
 		return true
 	}
 	for i := mark; i < r.next; i++ {
-		if p := r.ring[i%recentSize]; p.isTag && slices.ContainsFunc(tags, p.matches) || !p.isTag && p.matches(key) {
+		if p := r.ring[i%recentSize]; (p.isTag && slices.ContainsFunc(tags, p.matches)) || (!p.isTag && p.matches(key)) {
 			return true
 		}
 	}

@@ -56,13 +56,16 @@ func (v *view) current(epoch uint64) bool {
 func (v *view) update(flush func()) {
 	v.updating.Store(true)
 	defer v.updating.Store(false)
-	n, state := v.node, v.last
+	n := v.node
+	state := v.last
 	select {
 	case <-v.changed:
-		state.settled, state.pauses = n.Alive() != nil, n.Stats().Pauses
+		state.settled = n.Alive() != nil
+		state.pauses = n.Stats().Pauses
 	default:
 	}
-	state.pause, state.losses = n.Tag(n.ID(), cluster.TagPaused), v.losses()
+	state.pause = n.Tag(n.ID(), cluster.TagPaused)
+	state.losses = v.losses()
 	state.epoch, _ = v.arbiter.Authority()
 	if state != v.last {
 		v.usable.Store(false) // in case flush panics

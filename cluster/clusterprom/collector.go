@@ -107,7 +107,7 @@ func memberMetrics(t *prom.Table, stats cluster.Stats, members []cluster.Member)
 			key[1] = m.ID // nodes without a port often share their host name too
 		}
 		other := peers[key]
-		if m.State != cluster.FateLeft && (m.Linked && !other.Linked || m.Linked == other.Linked && m.ID >= other.ID) {
+		if m.State != cluster.FateLeft && ((m.Linked && !other.Linked) || (m.Linked == other.Linked && m.ID >= other.ID)) {
 			peers[key] = m
 		}
 	}

@@ -66,7 +66,9 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	}
 
 	e := entry(100, "conformance")
-	e.Hostname, e.GossipPort, e.Port = strings.Repeat("long.", 50)+"example", 65535, 0
+	e.Hostname = strings.Repeat("long.", 50) + "example"
+	e.GossipPort = 65535
+	e.Port = 0
 	if err := a.Heartbeat(ctx, e.ID); err == nil {
 		t.Fatal("Heartbeat of a process that is not registered must fail, so that it registers again")
 	}
@@ -82,7 +84,8 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 		}
 	}
 	first := got.LastPingAt
-	got.CreateAt, got.LastPingAt = time.Time{}, time.Time{}
+	got.CreateAt = time.Time{}
+	got.LastPingAt = time.Time{}
 	if got != e {
 		t.Fatalf("registered %+v, got %+v", e, got)
 	}
@@ -99,7 +102,8 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 		}
 	}
 	moved := e
-	moved.Hostname, moved.GossipPort = "10.0.0.2", 1
+	moved.Hostname = "10.0.0.2"
+	moved.GossipPort = 1
 	must(a.Register(ctx, moved))
 	if now := seeds(b, e.ClusterName)[e.ID]; now.Hostname != moved.Hostname || now.GossipPort != moved.GossipPort {
 		t.Fatalf("registered anew as %+v, got %+v", moved, now)

@@ -48,7 +48,8 @@ func (b *memTable) locked(ctx context.Context, fn func() error) error {
 
 func (b *memTable) Register(ctx context.Context, e cluster.Entry) error {
 	return b.locked(ctx, func() error {
-		e.CreateAt, e.LastPingAt = time.Now(), time.Now()
+		e.CreateAt = time.Now()
+		e.LastPingAt = time.Now()
 		b.rows[e.ID] = e
 		return nil
 	})

@@ -80,7 +80,7 @@ func (h *Host) bindLocked(network, addr string, taken func(uint16) bool) (uint16
 	}
 	if host != "" && host != h.machine.name {
 		ip, err := netip.ParseAddr(host)
-		if err != nil || ip != h.machine.ip && !ip.IsLoopback() && !ip.IsUnspecified() {
+		if err != nil || (ip != h.machine.ip && !ip.IsLoopback() && !ip.IsUnspecified()) {
 			return fail(os.NewSyscallError("bind", syscall.EADDRNOTAVAIL))
 		}
 	}
@@ -170,7 +170,8 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 			if err := await(ctx, changed, 0); err != nil {
 				return nil, err
 			}
-			begin, try = time.Now(), 0
+			begin = time.Now()
+			try = 0
 			continue
 		case try >= len(synTimes):
 			return nil, os.NewSyscallError("connect", syscall.ETIMEDOUT)

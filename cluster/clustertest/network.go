@@ -63,11 +63,17 @@ func (n *Network) Sent(host string) Traffic {
 // inside the bubble.
 func New(seed uint64) *Network {
 	n := &Network{
-		created: time.Now(), rng: rand.New(rand.NewPCG(seed, 0x6e696e6573)),
-		machines: map[string]*machine{}, byIP: map[netip.Addr]*machine{}, cuts: map[[2]*machine]bool{},
-		faults: map[fault]bool{}, halves: map[*half]struct{}{}, nextPort: firstPort,
+		created:  time.Now(),
+		rng:      rand.New(rand.NewPCG(seed, 0x6e696e6573)),
+		machines: map[string]*machine{},
+		byIP:     map[netip.Addr]*machine{},
+		cuts:     map[[2]*machine]bool{},
+		faults:   map[fault]bool{},
+		halves:   map[*half]struct{}{},
+		nextPort: firstPort,
 	}
-	n.table.rows, n.table.reports = map[string]cluster.Entry{}, map[string]report{}
+	n.table.rows = map[string]cluster.Entry{}
+	n.table.reports = map[string]report{}
 	for range 4 {
 		n.key = binary.BigEndian.AppendUint64(n.key, n.rng.Uint64())
 	}
@@ -90,8 +96,12 @@ func (n *Network) Host(name string) *Host {
 // node name, Discovery and a Logger that discards its output.
 func (n *Network) Config(host string) cluster.Config {
 	return cluster.Config{
-		ClusterName: "test", Discovery: hostTable{&n.table, n.Host(host)}, Keys: [][]byte{n.key}, NodeName: host, Network: n.Host(host),
-		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		ClusterName: "test",
+		Discovery:   hostTable{&n.table, n.Host(host)},
+		Keys:        [][]byte{n.key},
+		NodeName:    host,
+		Network:     n.Host(host),
+		Logger:      slog.New(slog.NewTextHandler(io.Discard, nil)),
 	}
 }
 
@@ -196,7 +206,8 @@ func (n *Network) Delay(min, max time.Duration) {
 		panic(fmt.Sprintf("clustertest: Delay(%v, %v): want 0 <= min <= max", min, max))
 	}
 	n.mu.Lock()
-	n.min, n.max = min, max
+	n.min = min
+	n.max = max
 	n.mu.Unlock()
 }
 
@@ -226,7 +237,7 @@ func (n *Network) change(fn func()) {
 }
 
 func (n *Network) openLocked(from, to *machine) bool {
-	return from == to || n.group[from] == n.group[to] && !n.cuts[[2]*machine{from, to}]
+	return from == to || (n.group[from] == n.group[to] && !n.cuts[[2]*machine{from, to}])
 }
 
 func (n *Network) delayLocked(from, to *machine) time.Duration {

@@ -137,7 +137,8 @@ func (c *packetConn) Close() error {
 }
 
 func (c *packetConn) closeLocked() {
-	c.closed, c.queue = true, nil
+	c.closed = true
+	c.queue = nil
 	delete(c.host.packets, c.port)
 	c.changed.wake()
 }

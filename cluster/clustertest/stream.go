@@ -67,7 +67,10 @@ func (n *Network) pairLocked(near, far *Host, nearPort, farPort uint16) (a, b *c
 	fa := &net.TCPAddr{IP: far.machine.ip.AsSlice(), Port: int(farPort)}
 	a = &conn{net: n, host: near, in: in, out: out, local: na, remote: fa}
 	b = &conn{net: n, host: far, in: out, out: in, local: fa, remote: na}
-	out.writer, out.reader, in.writer, in.reader = a, b, b, a
+	out.writer = a
+	out.reader = b
+	in.writer = b
+	in.reader = a
 	near.conns[a], far.conns[b] = struct{}{}, struct{}{}
 	n.halves[out], n.halves[in] = struct{}{}, struct{}{}
 	return a, b
@@ -129,7 +132,8 @@ func (h *half) advanceLocked(now time.Time) {
 		h.reader.changed.wake()
 	}
 	if !h.released {
-		h.stalledSince, h.resumeAt = time.Time{}, time.Time{}
+		h.stalledSince = time.Time{}
+		h.resumeAt = time.Time{}
 	}
 }
 
@@ -137,7 +141,8 @@ func (h *half) advanceLocked(now time.Time) {
 // retransmission.
 func (h *half) topologyLocked(now time.Time) {
 	if h.net.passesTCPLocked(h.from, h.to) && !h.stalledSince.IsZero() {
-		h.resumeAt, h.stalledSince = retransmission(h.stalledSince, now), time.Time{}
+		h.resumeAt = retransmission(h.stalledSince, now)
+		h.stalledSince = time.Time{}
 	}
 	h.ackLocked(0)
 	h.advanceLocked(now)
@@ -148,7 +153,8 @@ func (h *half) topologyLocked(now time.Time) {
 // retransmission returns the time of TCP's next retransmission of a segment that was first lost at
 // since.
 func retransmission(since, now time.Time) time.Time {
-	next, rto := since, firstRTO
+	next := since
+	rto := firstRTO
 	for next.Before(now) {
 		next = next.Add(rto)
 		rto = min(2*rto, maxRTO)
@@ -205,7 +211,8 @@ func (c *conn) fail(op string, err error) error {
 }
 
 func (c *conn) Read(b []byte) (int, error) {
-	n, h := c.net, c.in
+	n := c.net
+	h := c.in
 	for {
 		n.mu.Lock()
 		paused := c.host.machine.paused
@@ -244,7 +251,8 @@ func (c *conn) Read(b []byte) (int, error) {
 }
 
 func (c *conn) Write(b []byte) (done int, err error) {
-	n, h := c.net, c.out
+	n := c.net
+	h := c.out
 	owner := false
 	for {
 		n.mu.Lock()
@@ -257,9 +265,10 @@ func (c *conn) Write(b []byte) (done int, err error) {
 			err = os.NewSyscallError("write", syscall.EPIPE)
 		case !c.writeDeadline.IsZero() && !time.Now().Before(c.writeDeadline):
 			err = os.ErrDeadlineExceeded
-		case c.writing && !owner || c.host.machine.paused:
+		case (c.writing && !owner) || c.host.machine.paused:
 		default:
-			c.writing, owner = true, true
+			c.writing = true
+			owner = true
 			if room := min(maxUnread-h.unread, len(b)-done); room > 0 {
 				c.host.machine.sent.Writes++
 				c.host.machine.sent.StreamBytes += int64(room)
@@ -267,7 +276,7 @@ func (c *conn) Write(b []byte) (done int, err error) {
 				done += room
 			}
 		}
-		finished := err != nil || done == len(b) && (owner || len(b) == 0)
+		finished := err != nil || (done == len(b) && (owner || len(b) == 0))
 		if finished && owner {
 			c.writing = false
 			c.changed.wake()
@@ -312,7 +321,8 @@ func (c *conn) Close() error {
 	}
 	c.closed = true
 	c.sendFINLocked()
-	c.in.readerClosed, c.in.arrived = true, nil
+	c.in.readerClosed = true
+	c.in.arrived = nil
 	c.changed.wake()
 	c.releaseLocked()
 	return nil
@@ -324,8 +334,10 @@ func (c *conn) killLocked() {
 	if c.closed {
 		return
 	}
-	c.closed, c.finSent = true, true
-	c.in.readerClosed, c.in.arrived = true, nil
+	c.closed = true
+	c.finSent = true
+	c.in.readerClosed = true
+	c.in.arrived = nil
 	c.out.dropLocked()
 	if c.err == nil && c.net.passesTCPLocked(c.out.from, c.out.to) {
 		c.out.sendLocked(segment{rst: true})

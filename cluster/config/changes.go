@@ -112,6 +112,6 @@ func (s *Store[T]) settingsToApply(now *state[T], in update, isNew bool) func(na
 	return func(name string) bool {
 		set := s.schema.byName[strings.ToLower(name)]
 		ownSecret := set != nil && set.hasSecret && now.doc.Values[set.name] != nil
-		return missed(name) || isNew && !ownSecret
+		return missed(name) || (isNew && !ownSecret)
 	}
 }

@@ -114,7 +114,8 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, object node, 
 	})
 	slices.SortFunc(fields, func(a, b node) int { return strings.Compare(a.key, b.key) })
 	for _, f := range fields {
-		key, value := f.key, f.raw
+		key := f.key
+		value := f.raw
 		m, ok := g.find(key)
 		here := append(slices.Clone(path), key)
 		switch {

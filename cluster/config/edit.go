@@ -131,7 +131,9 @@ func hideSecrets(values map[*setting]reflect.Value, text string) string {
 
 // parseEdit returns the values of an edit that differ from those in current, and describes them.
 func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*setting]reflect.Value, []inspect.Change, error) {
-	values, changes, seen := map[*setting]reflect.Value{}, []inspect.Change{}, map[*setting]bool{}
+	values := map[*setting]reflect.Value{}
+	changes := []inspect.Change{}
+	seen := map[*setting]bool{}
 	var errs []error
 	for _, name := range sortedKeys(edit.Values) {
 		set := sc.byName[strings.ToLower(name)]
@@ -218,7 +220,8 @@ func restoreSecrets(edited, shown, actual any) (_ any, ok bool) {
 		for i, origin := range origins(v, shown) {
 			var s, a any
 			if origin >= 0 {
-				s, a = shown[origin], actual[origin]
+				s = shown[origin]
+				a = actual[origin]
 			}
 			if v[i], ok = restoreSecrets(v[i], s, a); !ok {
 				return nil, false
@@ -235,7 +238,8 @@ func origins(edited, old []any) []int {
 	if len(old) == 0 { // Encoding the elements would be repeated at each level of a new value.
 		return slices.Repeat([]int{-1}, len(edited))
 	}
-	found, changed := make([]int, len(edited)), 0
+	found := make([]int, len(edited))
+	changed := 0
 	index := map[string]int{}
 	for i, element := range old {
 		text := string(marshal(element))

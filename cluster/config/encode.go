@@ -150,7 +150,7 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 	all := map[string]any{}
 	hidden := map[string]map[string]any{}
 	for _, s := range sc.settings {
-		if s.local || s.omitzero && (s.of(v).IsZero() || s.unused(v)) {
+		if s.local || (s.omitzero && (s.of(v).IsZero() || s.unused(v))) {
 			continue
 		}
 		section, _ := all[s.section].(map[string]any)
@@ -179,7 +179,7 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 // unused reports whether the setting, or a section around it, says that it has no effect.
 func (s *setting) unused(v reflect.Value) bool {
 	for _, i := range s.index {
-		if v = v.Field(i); !v.CanInterface() || v.Kind() == reflect.Pointer && v.IsNil() {
+		if v = v.Field(i); !v.CanInterface() || (v.Kind() == reflect.Pointer && v.IsNil()) {
 			continue
 		}
 		if u, ok := v.Interface().(interface{ Unused() bool }); ok && u.Unused() {

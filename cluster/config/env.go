@@ -175,7 +175,8 @@ var (
 func splitList(text string) ([]string, error) {
 	list := []string{}
 	for line := range strings.Lines(text) {
-		seen, repeated := map[string]bool{}, false
+		seen := map[string]bool{}
+		repeated := false
 		for _, pair := range keywordPair.FindAllStringSubmatch(line, -1) {
 			if key := pair[1]; postgresKeyword.MatchString(key) {
 				repeated, seen[key] = repeated || seen[key], true

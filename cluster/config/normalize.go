@@ -61,7 +61,8 @@ var anyType = reflect.TypeFor[any]()
 func (n *normalizer) walk(value node, t reflect.Type, step string) {
 	n.path = append(n.path, step)
 	defer func() { n.path = n.path[:len(n.path)-1] }()
-	raw, t := value.raw, indirect(t)
+	raw := value.raw
+	t = indirect(t)
 	switch {
 	case hasUnmarshaler(t):
 	case t == durationType:
@@ -123,13 +124,15 @@ func child(t reflect.Type, key string) (string, reflect.Type) {
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return key, t.Elem()
 	case reflect.Struct:
-		found, typ := key, anyType
+		found := key
+		typ := anyType
 		for _, f := range slices.Backward(reflect.VisibleFields(t)) {
 			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if name = cmp.Or(name, f.Name); !f.IsExported() || !strings.EqualFold(name, key) {
 				continue
 			}
-			found, typ = name, f.Type
+			found = name
+			typ = f.Type
 			if strings.Contains(options, "string") {
 				typ = anyType // a quoted number must stay quoted
 			}

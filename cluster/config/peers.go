@@ -109,8 +109,9 @@ func (s *Store[T]) requestAll(ctx context.Context, n *cluster.Node, topic string
 			switch {
 			case err != nil:
 				failed[id] = err
-			case version.Compare(highest) > 0 || topic == topicPrepare && version.Compare(out.Version) >= 0:
-				highest, newer = version, id
+			case version.Compare(highest) > 0 || (topic == topicPrepare && version.Compare(out.Version) >= 0):
+				highest = version
+				newer = id
 			}
 		})
 	}

@@ -51,7 +51,8 @@ func (s *Store[T]) reread(now *state[T]) (*state[T], error) {
 	}
 	source := fmt.Sprintf("file %q", s.cfg.Path)
 	if s.cfg.Path == "" {
-		doc, source = now.doc, "reload"
+		doc = now.doc
+		source = "reload"
 	}
 	st, err := s.build(doc, env, saved.history)
 	if err != nil {
@@ -77,7 +78,8 @@ func (s *Store[T]) watchFiles(ctx context.Context) {
 	}
 	tick := time.NewTicker(s.cfg.WatchInterval)
 	defer tick.Stop()
-	previous, pending := "", false
+	previous := ""
+	pending := false
 	for {
 		current := checksum(paths)
 		if current != previous {

@@ -103,7 +103,8 @@ func newestAfter(n *cluster.Node, own Version) (best Version, from string) {
 	best = own
 	for _, id := range n.Alive() {
 		if v, _, ok := parseHashTag(n.Tag(id, tagHash)); ok && v.Compare(best) > 0 {
-			best, from = v, id
+			best = v
+			from = id
 		}
 	}
 	return best, from
@@ -131,7 +132,8 @@ func (s *Store[T]) catchUp(ctx context.Context, n *cluster.Node) {
 	if err := s.pull(ctx, n, from); err != nil {
 		s.mu.Lock()
 		first := s.failedVersion != best
-		s.failedVersion, s.retryAt = best, time.Now().Add(retryAfter)
+		s.failedVersion = best
+		s.retryAt = time.Now().Add(retryAfter)
 		s.mu.Unlock()
 		if first && ctx.Err() == nil {
 			s.log.Error("cannot apply a newer configuration", "version", best.Number, "from", nameOf(n, from), "error", err)

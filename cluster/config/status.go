@@ -47,7 +47,13 @@ func (s *Store[T]) Settings() []Setting {
 	list := make([]Setting, 0, len(s.schema.settings))
 	for _, set := range s.schema.settings {
 		out := Setting{
-			Name: set.name, Section: set.section, Source: SourceDefault, Env: s.env.variable(set), Live: !set.restart, Local: set.local, Secret: set.hasSecret,
+			Name:    set.name,
+			Section: set.section,
+			Source:  SourceDefault,
+			Env:     s.env.variable(set),
+			Live:    !set.restart,
+			Local:   set.local,
+			Secret:  set.hasSecret,
 			Pending: set.restart && !set.same(v, opened),
 		}
 		out.Value = displayValue(set.masked(set.of(v)))
@@ -170,7 +176,8 @@ func (s *Store[T]) retest(ctx context.Context) {
 		return
 	}
 	f.tested = time.Now()
-	cured, now := false, s.current.Load()
+	cured := false
+	now := s.current.Load()
 	switch f.verb {
 	case "save":
 		cured = s.dryRun(ctx, now) == nil
@@ -221,9 +228,20 @@ type Stats struct {
 func (s *Store[T]) Stats() Stats {
 	st := s.current.Load()
 	return Stats{
-		Path: s.cfg.Path, Version: st.Version.Number, SavedBy: st.Version.By, Hash: st.fingerprint.hash, ReadOnly: s.readOnly(st), Since: st.at,
-		Settings: len(s.schema.settings), Pending: s.pending(st), Overrides: len(st.env), Accepted: len(s.Accepted()),
-		Saves: s.counts.saves.Load(), Taken: s.counts.taken.Load(), Reloads: s.counts.reloads.Load(), Failures: s.counts.failures.Load(),
+		Path:      s.cfg.Path,
+		Version:   st.Version.Number,
+		SavedBy:   st.Version.By,
+		Hash:      st.fingerprint.hash,
+		ReadOnly:  s.readOnly(st),
+		Since:     st.at,
+		Settings:  len(s.schema.settings),
+		Pending:   s.pending(st),
+		Overrides: len(st.env),
+		Accepted:  len(s.Accepted()),
+		Saves:     s.counts.saves.Load(),
+		Taken:     s.counts.taken.Load(),
+		Reloads:   s.counts.reloads.Load(),
+		Failures:  s.counts.failures.Load(),
 	}
 }
 

@@ -98,7 +98,12 @@ func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 		cfg.Logger = slog.Default()
 	}
 	s := &Store[T]{
-		cfg: cfg, log: cfg.Logger, schema: sc, ended: make(chan struct{}), writeLock: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		cfg:       cfg,
+		log:       cfg.Logger,
+		schema:    sc,
+		ended:     make(chan struct{}),
+		writeLock: make(chan struct{}, 1),
+		wake:      make(chan struct{}, 1),
 	}
 	var envErr error
 	s.env, envErr = sc.parseEnvironment(cfg.overrides(), cfg.Accept)
@@ -220,7 +225,13 @@ func (s *Store[T]) build(doc *document, env map[string]json.RawMessage, h histor
 		return nil, err
 	}
 	return &state[T]{
-		values: values, doc: doc, env: env, history: h, fingerprint: s.schema.fingerprint(v), at: time.Now(), next: make(chan struct{}),
+		values:      values,
+		doc:         doc,
+		env:         env,
+		history:     h,
+		fingerprint: s.schema.fingerprint(v),
+		at:          time.Now(),
+		next:        make(chan struct{}),
 	}, nil
 }
 

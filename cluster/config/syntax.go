@@ -21,7 +21,8 @@ func parseNode(text []byte) node {
 	dec.UseNumber()
 	var next func(key string) node
 	next = func(key string) node {
-		n, start := node{key: key}, dec.InputOffset()
+		n := node{key: key}
+		start := dec.InputOffset()
 		token, _ := dec.Token()
 		if bracket, ok := token.(json.Delim); ok {
 			for dec.More() {

@@ -211,14 +211,16 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 		name = m.ID
 	}
 	r := cluster.Reason{
-		Code: Code, Level: cluster.Red,
+		Code:   Code,
+		Level:  cluster.Red,
 		Text:   fmt.Sprintf("%s has another configuration than this node: %s differ%s", name, strings.Join(differences, " and "), verbSuffix(differences)),
 		Remedy: "copy the correct node's file to the others and reload, or save on that node without changes",
 	}
 	if version != now.Version {
 		r.Text += fmt.Sprintf(" (version %s there, %s here)", version, now.Version)
 		if at := time.Now(); at.Sub(now.at) < catchUpGrace || at.Sub(m.Since) < catchUpGrace {
-			r.Level, r.Remedy = cluster.Amber, "wait for the older node to catch up"
+			r.Level = cluster.Amber
+			r.Remedy = "wait for the older node to catch up"
 		}
 	}
 	return []cluster.Reason{r}

@@ -107,7 +107,11 @@ func (h *Handler) serveSession(w http.ResponseWriter, r *http.Request) {
 func setCookie(w http.ResponseWriter, r *http.Request, name, value string, maxAge int) {
 	origin := r.Header.Get("Origin")
 	http.SetCookie(w, &http.Cookie{
-		Name: name, Value: value, MaxAge: maxAge, HttpOnly: true, SameSite: http.SameSiteStrictMode,
-		Secure: strings.HasPrefix(origin, "https:") || origin == "" && r.TLS != nil,
+		Name:     name,
+		Value:    value,
+		MaxAge:   maxAge,
+		HttpOnly: true,
+		SameSite: http.SameSiteStrictMode,
+		Secure:   strings.HasPrefix(origin, "https:") || (origin == "" && r.TLS != nil),
 	})
 }

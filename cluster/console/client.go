@@ -113,7 +113,8 @@ func (c *Client) Do(ctx context.Context, route string, body any) ([]byte, error)
 }
 
 func (c *Client) request(ctx context.Context, route string, body any) (*http.Request, error) {
-	method, contentType := http.MethodPost, "application/octet-stream"
+	method := http.MethodPost
+	contentType := "application/octet-stream"
 	content, raw := body.([]byte)
 	if body == nil {
 		method = http.MethodGet

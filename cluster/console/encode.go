@@ -103,7 +103,7 @@ func writeStruct(b *bytes.Buffer, v reflect.Value, depth int) {
 	b.WriteByte('{')
 	first := true
 	for _, f := range reflect.VisibleFields(v.Type()) {
-		if !f.IsExported() || f.Anonymous && f.Type.Kind() == reflect.Struct || len(f.Index) > 1 && !promoted(v.Type(), f) {
+		if !f.IsExported() || (f.Anonymous && f.Type.Kind() == reflect.Struct) || (len(f.Index) > 1 && !promoted(v.Type(), f)) {
 			continue
 		}
 		fv, err := v.FieldByIndexErr(f.Index)
@@ -168,7 +168,7 @@ func snakeCase(name string) string {
 	rs := []rune(name)
 	for i, r := range rs {
 		if unicode.IsUpper(r) {
-			startsWord := i > 0 && (!unicode.IsUpper(rs[i-1]) || i+1 < len(rs) && unicode.IsLower(rs[i+1]))
+			startsWord := i > 0 && (!unicode.IsUpper(rs[i-1]) || (i+1 < len(rs) && unicode.IsLower(rs[i+1])))
 			if startsWord && rs[i-1] != '_' {
 				b.WriteByte('_')
 			}

@@ -15,10 +15,13 @@ import (
 // It needs no authorization. Error messages, which can name hosts and settings, are shown only to
 // requests that Config.AuthorizeHealth admits; others read "warning" or "failed".
 func (h *Handler) Health() http.Handler {
-	return readiness.Handler{Monitor: h.monitor, Describe: func(r *http.Request) func(string) string {
-		if h.authorize(h.cfg.AuthorizeHealth, r) != nil {
-			return nil
-		}
-		return h.redactor().text
-	}}
+	return readiness.Handler{
+		Monitor: h.monitor,
+		Describe: func(r *http.Request) func(string) string {
+			if h.authorize(h.cfg.AuthorizeHealth, r) != nil {
+				return nil
+			}
+			return h.redactor().text
+		},
+	}
 }

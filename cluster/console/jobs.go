@@ -112,10 +112,22 @@ func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
 			args = preview(string(readable(redact, j.Args)))
 		}
 		page.Jobs = append(page.Jobs, job{
-			ID: j.ID, Kind: j.Kind, Queue: j.Queue, Priority: j.Priority, State: j.State, Node: j.Node,
-			Attempt: j.Attempt, MaxAttempts: j.MaxAttempts, Schedule: j.Schedule, Progress: j.Progress,
-			Created: j.Created, RunAt: j.RunAt, Started: j.Started, Finished: j.Finished,
-			Args: args, Error: preview(redact.text(j.Error)),
+			ID:          j.ID,
+			Kind:        j.Kind,
+			Queue:       j.Queue,
+			Priority:    j.Priority,
+			State:       j.State,
+			Node:        j.Node,
+			Attempt:     j.Attempt,
+			MaxAttempts: j.MaxAttempts,
+			Schedule:    j.Schedule,
+			Progress:    j.Progress,
+			Created:     j.Created,
+			RunAt:       j.RunAt,
+			Started:     j.Started,
+			Finished:    j.Finished,
+			Args:        args,
+			Error:       preview(redact.text(j.Error)),
 		})
 	}
 	sendJSON(w, page)

@@ -41,8 +41,11 @@ func parseJobFilter(query url.Values) (jobFilter, error) {
 		return n
 	}
 	f := jobFilter{
-		Kind: query.Get("kind"), Queue: query.Get("queue"), Schedule: query.Get("schedule"),
-		States: query["state"], Limit: jobPage,
+		Kind:     query.Get("kind"),
+		Queue:    query.Get("queue"),
+		Schedule: query.Get("schedule"),
+		States:   query["state"],
+		Limit:    jobPage,
 	}
 	for _, id := range query["id"] {
 		f.IDs = append(f.IDs, number("id", id))
@@ -99,7 +102,8 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 		err = json.Unmarshal(encode(infos), &found)
 		return found, err
 	}
-	limit, deadline := f.Limit, time.Now().Add(jobSearchTime)
+	limit := f.Limit
+	deadline := time.Now().Add(jobSearchTime)
 	for {
 		if f.IDs == nil && (f.Kind+f.Queue+f.Schedule != "" || len(f.States) > 0 || f.Batch != 0) {
 			newest, err := browse(jobFilter{Before: f.Before, Limit: 1}) // skips pruned IDs

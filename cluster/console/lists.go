@@ -90,7 +90,9 @@ func (h *Handler) handleList(ctx context.Context, _ string, q listQuery) (page i
 // parseListQuery reads the parameters of list.json.
 func parseListQuery(params url.Values) (listQuery, error) {
 	q := listQuery{Card: params.Get("card"), List: params.Get("list")}
-	q.Of, q.Find, q.Limit = params.Get("of"), params.Get("find"), listPage
+	q.Of = params.Get("of")
+	q.Find = params.Get("find")
+	q.Limit = listPage
 	for _, name := range []string{"card", "list", "of", "find", "after"} {
 		if text := params.Get(name); len(text) > maxListText || !utf8.ValidString(text) {
 			return q, fmt.Errorf("%s is %.40q: use at most %d bytes of UTF-8", name, text, maxListText)
@@ -173,7 +175,8 @@ func (h *Handler) readList(ctx context.Context, node string, q listQuery) map[st
 
 // collectRows groups the nodes' rows by key, and fills in all of the page but its rows and next.
 func collectRows(results map[string]nodeResult[nodePage]) (map[string]mergedRow, mergedPage) {
-	rows, page := map[string]mergedRow{}, mergedPage{Rows: []mergedRow{}, Missing: map[string]string{}}
+	rows := map[string]mergedRow{}
+	page := mergedPage{Rows: []mergedRow{}, Missing: map[string]string{}}
 	for id, result := range results {
 		if result.Value == nil {
 			page.Missing[id] = result.Error
@@ -205,7 +208,7 @@ func mergePages(results map[string]nodeResult[nodePage], limit int) mergedPage {
 	keys := slices.Sorted(maps.Keys(rows))
 	for i, key := range keys {
 		page.Rows = append(page.Rows, rows[key])
-		if end != nil && key == string(end) || i+1 == limit && limit < len(keys) {
+		if (end != nil && key == string(end)) || (i+1 == limit && limit < len(keys)) {
 			page.Next = base64.RawURLEncoding.EncodeToString([]byte(key))
 			break
 		}

@@ -198,7 +198,7 @@ func (c *logCore) keep(r LogRecord) {
 	r.Seq = c.seq
 	c.size += r.size()
 	c.ring = append(c.ring, r)
-	for len(c.ring)-c.head > c.records || c.size > c.bytes && len(c.ring)-c.head > 1 {
+	for len(c.ring)-c.head > c.records || (c.size > c.bytes && len(c.ring)-c.head > 1) {
 		c.size -= c.ring[c.head].size()
 		c.ring[c.head] = LogRecord{}
 		c.head++
@@ -217,7 +217,7 @@ func (l *Logs) Records(after uint64, level slog.Level, limit int) []LogRecord {
 	l.core.mu.Unlock()
 	out := slices.DeleteFunc(kept, func(r LogRecord) bool {
 		var at slog.Level
-		return r.Seq <= after || at.UnmarshalText([]byte(r.Level)) == nil && at < level
+		return r.Seq <= after || (at.UnmarshalText([]byte(r.Level)) == nil && at < level)
 	})
 	if limit > 0 && len(out) > limit {
 		out = out[len(out)-limit:]
@@ -251,7 +251,8 @@ func (l *Logs) SetLevel(level slog.Level, d time.Duration) {
 			defer c.mu.Unlock()
 			if c.revert == t {
 				c.level.Set(usual)
-				c.revert, c.until = nil, time.Time{}
+				c.revert = nil
+				c.until = time.Time{}
 			}
 		})
 		c.revert = t

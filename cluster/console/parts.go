@@ -141,9 +141,13 @@ func statsOf(p part) func() any {
 // followed by those that it declares and those that its Actions method yields.
 func actionsOf(value part) (actions []Action) {
 	add := func(name string, every bool, run func(context.Context) error) {
-		actions = append(actions, Action{Name: name, Every: every, Run: func(ctx context.Context, _ string) error {
-			return run(ctx)
-		}})
+		actions = append(actions, Action{
+			Name:  name,
+			Every: every,
+			Run: func(ctx context.Context, _ string) error {
+				return run(ctx)
+			},
+		})
 	}
 	if p, ok := value.(interface{ Recycle(context.Context) error }); ok {
 		add("recycle connections", true, p.Recycle)

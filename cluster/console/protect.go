@@ -8,8 +8,13 @@ var errProtected = errors.New("this node neither shows messages nor deletes jobs
 // withoutData returns the job without the values that the program has given it, except for errors
 // and the note, which an operator needs.
 func (j job) withoutData() job {
-	j.Args, j.Output, j.Position, j.Metadata = "(hidden)", "", "", nil
-	j.UniqueKey, j.LimitKey, j.OrderKey = "", "", ""
+	j.Args = "(hidden)"
+	j.Output = ""
+	j.Position = ""
+	j.Metadata = nil
+	j.UniqueKey = ""
+	j.LimitKey = ""
+	j.OrderKey = ""
 	return j
 }
 

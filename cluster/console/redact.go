@@ -155,7 +155,7 @@ func (r redactor) keys(s string) string {
 }
 
 func inBase64(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '+' || c == '/' || c == '-' || c == '_'
+	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '+' || c == '/' || c == '-' || c == '_'
 }
 
 // file redacts a file of the bundle. In a JSON file it changes only the strings, so that the file

@@ -55,7 +55,8 @@ type historyEvent struct {
 }
 
 func (h *Handler) handleHistory(context.Context, string, struct{}) ([]historyEvent, error) {
-	list, redact := []historyEvent{}, h.redactor()
+	list := []historyEvent{}
+	redact := h.redactor()
 	for _, e := range h.cfg.Node.Events() {
 		list = append(list, historyEvent{e.At, e.Kind, e.Member.ID, e.Member.Name, redact.text(e.Member.Cause)})
 	}

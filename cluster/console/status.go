@@ -124,12 +124,15 @@ func (h *Handler) cachedStatus(ctx context.Context) (Status, error) {
 			return s.status, nil
 		}
 		if !s.pending {
-			s.pending, s.done = true, make(chan struct{})
+			s.pending = true
+			s.done = make(chan struct{})
 			s.mu.Unlock()
 			// other requests may be waiting for this result
 			doc := h.status(context.WithoutCancel(ctx))
 			s.mu.Lock()
-			s.status, s.updated, s.pending = doc, time.Now(), false
+			s.status = doc
+			s.updated = time.Now()
+			s.pending = false
 			close(s.done)
 			s.mu.Unlock()
 			return doc, nil
@@ -161,8 +164,14 @@ func (h *Handler) status(ctx context.Context) Status {
 	self, redact := n.ID(), h.redactor()
 	results[self] = nodeResult[report]{Value: &own}
 	doc := Status{
-		Schema: 1, At: time.Now(), Node: self, Nodes: []NodeStatus{}, AllowActions: h.cfg.AllowActions,
-		Logs: h.cfg.Logs != nil, Settings: h.cfg.Settings != nil, Jobs: h.jobs != nil,
+		Schema:       1,
+		At:           time.Now(),
+		Node:         self,
+		Nodes:        []NodeStatus{},
+		AllowActions: h.cfg.AllowActions,
+		Logs:         h.cfg.Logs != nil,
+		Settings:     h.cfg.Settings != nil,
+		Jobs:         h.jobs != nil,
 	}
 	for _, m := range n.Status().Members {
 		out := nodeStatusOf(m, redact)
@@ -195,7 +204,9 @@ func (n *NodeStatus) merge(a nodeResult[report]) {
 		n.Error = a.Error
 		return
 	}
-	n.LogLevel, n.Ready, n.Links = a.Value.LogLevel, &a.Value.Ready, a.Value.Links
+	n.LogLevel = a.Value.LogLevel
+	n.Ready = &a.Value.Ready
+	n.Links = a.Value.Links
 	if a.Value.Cards != nil {
 		n.Cards = a.Value.Cards
 	}
@@ -237,9 +248,21 @@ var rank = map[string]int{"green": 0, "amber": 1, "red": 2}
 // nodeStatusOf converts the cluster's status of a member, and redacts its reasons.
 func nodeStatusOf(m cluster.MemberStatus, redact redactor) NodeStatus {
 	out := NodeStatus{
-		ID: m.Member.ID, Name: m.Member.Name, Addr: m.Member.Addr, Zone: m.Member.Zone, Version: m.Member.Version, SchemaVersion: m.Member.Schema,
-		State: fmt.Sprint(m.Member.State), Level: fmt.Sprint(m.Level), Started: m.Member.Started, LastSeen: m.Member.LastSeen,
-		ClockOffset: m.Member.ClockOffset.Seconds(), Draining: m.Member.Draining, Tags: m.Member.Tags, Cards: []CardStatus{}, Reasons: []Reason{},
+		ID:            m.Member.ID,
+		Name:          m.Member.Name,
+		Addr:          m.Member.Addr,
+		Zone:          m.Member.Zone,
+		Version:       m.Member.Version,
+		SchemaVersion: m.Member.Schema,
+		State:         fmt.Sprint(m.Member.State),
+		Level:         fmt.Sprint(m.Level),
+		Started:       m.Member.Started,
+		LastSeen:      m.Member.LastSeen,
+		ClockOffset:   m.Member.ClockOffset.Seconds(),
+		Draining:      m.Member.Draining,
+		Tags:          m.Member.Tags,
+		Cards:         []CardStatus{},
+		Reasons:       []Reason{},
 	}
 	for _, r := range m.Reasons {
 		out.Reasons = append(out.Reasons, Reason{r.Code, r.Level.String(), redact.text(r.Text), redact.text(r.Remedy)})

@@ -17,8 +17,11 @@ type timeouts struct {
 }
 
 var defaultTimeouts = timeouts{
-	query: 2 * time.Second, sharedList: 10 * time.Second, jobRead: 30 * time.Second,
-	save: 20 * time.Second, bundle: 20 * time.Second,
+	query:      2 * time.Second,
+	sharedList: 10 * time.Second,
+	jobRead:    30 * time.Second,
+	save:       20 * time.Second,
+	bundle:     20 * time.Second,
 }
 
 // The timeouts of checks are variables of package readiness.

@@ -28,13 +28,15 @@ func rankTopics(read func(listQuery) map[string]nodeResult[nodePage], q listQuer
 		return mergedPage{}, fmt.Errorf("the position %.40q is not from this list: start at its first page", q.After)
 	}
 	to := min(from+q.Limit, maxRanked)
-	q.After, q.Limit = nil, maxRanked+1
+	q.After = nil
+	q.Limit = maxRanked + 1
 	results := read(q)
 	rows, page := collectRows(results)
 	for _, result := range results {
 		if result.Value != nil && result.Value.More && len(results) > 1 {
 			q.Names = ranked(rows, q.List)
-			q.Names, q.Limit = q.Names[:min(len(q.Names), maxCandidates)], maxCandidates
+			q.Names = q.Names[:min(len(q.Names), maxCandidates)]
+			q.Limit = maxCandidates
 			rows, page = collectRows(read(q))
 			break
 		}

@@ -78,14 +78,17 @@ func addDisagreements(nodes []NodeStatus, results map[string]nodeResult[report])
 			switch sees := a.Value.Sees[n.ID]; sees {
 			case "suspect", "failed", "dead":
 				if n.State == "alive" || n.State == "draining" {
-					by, state = append(by, names[id]), sees
+					by = append(by, names[id])
+					state = sees
 				}
 			}
 		}
 		if len(by) > 0 {
 			slices.Sort(by)
 			n.add(Reason{
-				Code: "unlike", Level: "amber", Text: fmt.Sprintf("%s is %s according to %s", names[n.ID], state, strings.Join(by, ", ")),
+				Code:   "unlike",
+				Level:  "amber",
+				Text:   fmt.Sprintf("%s is %s according to %s", names[n.ID], state, strings.Join(by, ", ")),
 				Remedy: "let every host reach every other over TCP and UDP; if the node has just rejoined, wait a second",
 			})
 		}
@@ -99,7 +102,9 @@ var configCodes = []string{cluster.CodeKeyless, cluster.CodeAddress}
 // verdictOf returns the line at the top of the page: the worst problem of any node, with its
 // remedy.
 func verdictOf(nodes []NodeStatus) Verdict {
-	present, found, weight := 0, 0, 0
+	present := 0
+	found := 0
+	weight := 0
 	worst := Verdict{Level: "green"}
 	note := func(level, code, text, remedy string) {
 		w := 2 * rank[level]
@@ -115,7 +120,8 @@ func verdictOf(nodes []NodeStatus) Verdict {
 		if remedy != "" {
 			text += ": " + remedy
 		}
-		worst, weight = Verdict{level, text}, w
+		worst = Verdict{level, text}
+		weight = w
 	}
 	for _, n := range nodes {
 		name := cmp.Or(n.Name, n.ID)

@@ -59,8 +59,11 @@ func New(node *cluster.Node, name string, handler http.Handler, logger *slog.Log
 	}
 	log := &linkhttp.Log{Logger: cmp.Or(logger, slog.Default()).With("forwarder", name)}
 	f := &Forwarder{
-		node: node, name: name, handler: handler, streams: stream.New(carrier{node}, topicPrefix+name),
-		client: linkhttp.Client{Prefix: "forward", Peer: "node", Log: log},
+		node:    node,
+		name:    name,
+		handler: handler,
+		streams: stream.New(carrier{node}, topicPrefix+name),
+		client:  linkhttp.Client{Prefix: "forward", Peer: "node", Log: log},
 	}
 	f.limit.Store(defaultLimit)
 	return f, nil

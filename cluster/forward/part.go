@@ -67,8 +67,14 @@ func (p *part) Check(context.Context) error {
 
 func (p *part) Stats() serving.ForwarderStats {
 	return serving.ForwarderStats{
-		Name: p.name, Outgoing: p.outgoing.Load(), Incoming: p.incoming.Load(), Limit: p.limit.Load(),
-		Served: p.served.Load(), Forwarded: p.client.Forwarded.Load(), NoNode: p.noNode.Load(),
-		Rejected: p.rejected.Load(), Failed: p.client.Failed.Load(),
+		Name:      p.name,
+		Outgoing:  p.outgoing.Load(),
+		Incoming:  p.incoming.Load(),
+		Limit:     p.limit.Load(),
+		Served:    p.served.Load(),
+		Forwarded: p.client.Forwarded.Load(),
+		NoNode:    p.noNode.Load(),
+		Rejected:  p.rejected.Load(),
+		Failed:    p.client.Failed.Load(),
 	}
 }

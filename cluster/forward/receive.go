@@ -79,7 +79,8 @@ func (w *response) begin(status int) {
 	}
 	classifier, _ := inflight.Classify(w.request)
 	kind, onFlush := classifier.Kinds(w.Header())
-	w.started, w.onFlush = true, onFlush
+	w.started = true
+	w.onFlush = onFlush
 	if kind != inflight.Ordinary {
 		w.markStream()
 	}

@@ -39,7 +39,8 @@ func (s *SessionStore) DeleteCtx(ctx context.Context, token string) error {
 
 // AllCtx returns the data of all unexpired sessions by token.
 func (s *SessionStore) AllCtx(ctx context.Context) (map[string][]byte, error) {
-	v, all := s.values, map[string][]byte{}
+	v := s.values
+	all := map[string][]byte{}
 	first, end := v.name(""), []byte(v.namespace+"\x01")
 	_, err := v.run(ctx, "list sessions", v.repeatable, func(q expiring.Querier) (bool, error) {
 		rows, err := q.QueryContext(ctx, v.sql.list, first, end)

@@ -43,7 +43,8 @@ func newStatements(t *expiring.Table) statements {
 	s.add = t.SQL(insert + `ON DUPLICATE KEY UPDATE value=IF(expires_us<={now}, VALUES(value), value),
 		expires_us=IF(expires_us<={now}, VALUES(expires_us), expires_us*LAST_INSERT_ID(1))`)
 	if !t.MariaDB {
-		s.take, s.lock = "", s.get+` FOR UPDATE`
+		s.take = ""
+		s.lock = s.get + ` FOR UPDATE`
 		s.deleteIfEqual = t.SQL(`DELETE FROM nines_kv` + live + ` AND value=?`)
 	}
 	return s

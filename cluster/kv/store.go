@@ -95,7 +95,10 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	sweeper := expiring.NewSweeper(table, cfg.SweepInterval, cmp.Or(cfg.Logger, slog.Default()))
 	return &Store{shared: &shared{
-		table: table, sql: newStatements(table), sweeper: sweeper, interval: min(cfg.SweepInterval, secretInterval),
+		table:    table,
+		sql:      newStatements(table),
+		sweeper:  sweeper,
+		interval: min(cfg.SweepInterval, secretInterval),
 	}}, nil
 }
 
@@ -181,7 +184,10 @@ type Stats struct {
 // Stats returns the current counters.
 func (s *Store) Stats() Stats {
 	return Stats{
-		Reads: s.reads.Load(), Misses: s.misses.Load(), Writes: s.writes.Load(),
-		Failures: s.failures.Load(), Expired: s.sweeper.Deleted(),
+		Reads:    s.reads.Load(),
+		Misses:   s.misses.Load(),
+		Writes:   s.writes.Load(),
+		Failures: s.failures.Load(),
+		Expired:  s.sweeper.Deleted(),
 	}
 }

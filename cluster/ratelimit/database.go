@@ -49,8 +49,12 @@ func newDatabase(t *expiring.Table, timeout time.Duration, log *slog.Logger) *da
 		slots = 1
 	}
 	return &database{
-		table: t, sql: newStatements(t), timeout: timeout, log: log,
-		slots: make(chan struct{}, slots), failed: make(chan struct{}, 1),
+		table:   t,
+		sql:     newStatements(t),
+		timeout: timeout,
+		log:     log,
+		slots:   make(chan struct{}, slots),
+		failed:  make(chan struct{}, 1),
 	}
 }
 
@@ -58,8 +62,8 @@ func newDatabase(t *expiring.Table, timeout time.Duration, log *slog.Logger) *da
 // handle, it admits one call per retryInterval.
 func (d *database) usable() bool {
 	o := d.outage.Load()
-	return o == nil || d.watchers.Load() == 0 && time.Since(o.tried) >= retryInterval &&
-		d.outage.CompareAndSwap(o, &outage{o.err, time.Now()})
+	return o == nil || (d.watchers.Load() == 0 && time.Since(o.tried) >= retryInterval &&
+		d.outage.CompareAndSwap(o, &outage{o.err, time.Now()}))
 }
 
 // take requests tokens. If ctx ends before the statement is sent, it returns errAbandoned.

@@ -137,8 +137,13 @@ type Stats struct {
 // Stats returns the current counters and state.
 func (l *Limiter) Stats() Stats {
 	return Stats{
-		Allowed: l.allowed.Load(), Refused: l.refused.Load(), AllowedAlone: l.alone.Load(),
-		Statements: l.db.statements.Load(), Failures: l.db.failures.Load(),
-		Expired: l.sweeper.Deleted(), Keys: l.memory.len(), Alone: l.db.outage.Load() != nil,
+		Allowed:      l.allowed.Load(),
+		Refused:      l.refused.Load(),
+		AllowedAlone: l.alone.Load(),
+		Statements:   l.db.statements.Load(),
+		Failures:     l.db.failures.Load(),
+		Expired:      l.sweeper.Deleted(),
+		Keys:         l.memory.len(),
+		Alone:        l.db.outage.Load() != nil,
 	}
 }

@@ -103,7 +103,9 @@ func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 	if c.pending {
 		return decision{entry: e, batch: c.cost}
 	}
-	e.batch, e.spent, e.requested = max(e.nextBatch(c.rule, now)/c.cost, 1)*c.cost, 0, now
+	e.batch = max(e.nextBatch(c.rule, now)/c.cost, 1) * c.cost
+	e.spent = 0
+	e.requested = now
 	return decision{entry: e, batch: e.batch}
 }
 
@@ -132,7 +134,9 @@ func (e *entry) refusal(c call, now time.Duration) (wait time.Duration) {
 // spend counts a call in the node's own window.
 func (e *entry) spend(c call, now time.Duration, from source) token {
 	if now >= e.ownEnd {
-		e.used, e.pending, e.ownEnd = 0, 0, e.sharedEnd
+		e.used = 0
+		e.pending = 0
+		e.ownEnd = e.sharedEnd
 		if now >= e.sharedEnd {
 			e.ownEnd = now + c.interval
 		}
@@ -171,22 +175,27 @@ func (m *memory) record(e *entry, c call, g grant, responded bool, resets uint64
 		return e.decideAlone(c, now)
 	}
 	if now >= e.sharedEnd {
-		e.tokens, e.recheck = 0, 0
+		e.tokens = 0
+		e.recheck = 0
 	}
 	if e.resets < resets && (g.tokens == 0 || e.refusal(c, now) > 0) {
 		// What the node remembers may be from before a reset, so the database's response replaces it.
-		e.resets, e.ownEnd, e.refusedUntil = resets, 0, 0
+		e.resets = resets
+		e.ownEnd = 0
+		e.refusedUntil = 0
 	}
 	e.sharedEnd = now + g.left
 	if g.tokens == 0 {
-		e.refusedUntil, e.refusedCost = e.sharedEnd, c.cost
+		e.refusedUntil = e.sharedEnd
+		e.refusedCost = c.cost
 		if g.pending {
 			e.recheck = max(2*e.recheck, firstRecheck)
 			e.refusedUntil = min(now+e.recheck, e.sharedEnd)
 		}
 		return decision{wait: e.refusedUntil - now}
 	}
-	e.tokens, e.recheck = e.tokens+g.tokens-c.cost, 0
+	e.tokens = e.tokens + g.tokens - c.cost
+	e.recheck = 0
 	t := e.spend(c, now, fromDatabase)
 	t.stamp = g.stamp
 	return decision{token: t}
@@ -271,7 +280,8 @@ const evictionSample = 8
 // displace those that are refused or close to it.
 func (m *memory) evictLocked(now time.Duration) {
 	var victim rule
-	least, seen := 2.0, 0
+	least := 2.0
+	seen := 0
 	for r, e := range m.entries {
 		value := float64(e.used) / float64(r.max)
 		if e.ended(now) {
@@ -280,7 +290,8 @@ func (m *memory) evictLocked(now time.Duration) {
 			value = 1
 		}
 		if value < least {
-			victim, least = r, value
+			victim = r
+			least = value
 		}
 		seen++
 		if seen == evictionSample || least == 0 {

@@ -44,11 +44,19 @@ func slideText(d dialect.Dialect) string {
 		"{mark}", `CASE WHEN @pending=1 THEN 'p' ELSE ',' END`,
 		"{entries}", `SUBSTR('`+strings.Repeat("x", maxSliding)+`', 1, {cost})`, // SQLite has no REPEAT
 	).Replace(slideSQL)
-	greatest, concat, and, integer := "GREATEST", "", "||", "bigint"
-	kept, cost := "CAST(@kept AS integer)", "CAST(@cost AS integer)"
+	greatest := "GREATEST"
+	concat := ""
+	and := "||"
+	integer := "bigint"
+	kept := "CAST(@kept AS integer)"
+	cost := "CAST(@cost AS integer)"
 	switch d {
 	case dialect.MySQL:
-		concat, and, integer, kept, cost = "CONCAT", ",", "SIGNED", "@kept", "@cost"
+		concat = "CONCAT"
+		and = ","
+		integer = "SIGNED"
+		kept = "@kept"
+		cost = "@cost"
 	case dialect.SQLite:
 		greatest = "MAX"
 	}
@@ -75,7 +83,8 @@ func (s *statements) takeCall(ctx context.Context, q expiring.Querier, c call) (
 
 // settleCall makes the entry of a token final if keep is true, and otherwise removes it.
 func (s *statements) settleCall(ctx context.Context, q expiring.Querier, t token, keep bool) error {
-	stamp, entry := strconv.FormatInt(t.stamp, 10), ""
+	stamp := strconv.FormatInt(t.stamp, 10)
+	entry := ""
 	if keep {
 		entry = stamp + ","
 	}

@@ -44,11 +44,16 @@ func main() {
 		{Name: "schema", Summary: "print the SQL that creates the library's tables", Run: schema},
 		{Name: "status", Summary: "show the health of the cluster", Run: program.Status},
 		{Name: "nodes", Summary: "list the nodes", Run: program.Nodes},
-		{Name: "jobs", Summary: "list the schedules and the paused queues", Run: program.Schedules, Sub: append(program.JobCommands(),
-			cli.Command{Name: "list", Summary: "list the newest jobs", Run: listJobs},
-			program.Button("jobs", "pause-queue", "start no more jobs of a queue", "jobs", "pause queue", "QUEUE"),
-			program.Button("jobs", "resume-queue", "resume a queue", "jobs", "resume queue", "QUEUE"),
-		)},
+		{
+			Name:    "jobs",
+			Summary: "list the schedules and the paused queues",
+			Run:     program.Schedules,
+			Sub: append(program.JobCommands(),
+				cli.Command{Name: "list", Summary: "list the newest jobs", Run: listJobs},
+				program.Button("jobs", "pause-queue", "start no more jobs of a queue", "jobs", "pause queue", "QUEUE"),
+				program.Button("jobs", "resume-queue", "resume a queue", "jobs", "resume queue", "QUEUE"),
+			),
+		},
 		{Name: "drain", Summary: "make a node unready until it restarts", Run: drain},
 		{Name: "wait", Summary: "wait until it is safe to replace the next node", Run: program.Wait},
 		{Name: "forget", Summary: "stop reporting a node that is down and will not return", Run: program.Forget},
@@ -91,7 +96,8 @@ const maxPage = 200 // the most jobs that a console returns at once
 
 func listJobs(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("jobs list", flag.ContinueOnError)
-	target, filter := program.NewTarget(flags), url.Values{}
+	target := program.NewTarget(flags)
+	filter := url.Values{}
 	for _, name := range []string{"state", "kind", "queue", "schedule"} {
 		flags.Func(name, "only jobs of this `"+name+"`", func(v string) error { filter.Add(name, v); return nil })
 	}

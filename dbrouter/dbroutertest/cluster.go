@@ -92,7 +92,8 @@ func (s *Server) set(fn func()) {
 func (s *Server) Hang() {
 	s.set(func() {
 		if !s.hung {
-			s.hung, s.responsive = true, make(chan struct{})
+			s.hung = true
+			s.responsive = make(chan struct{})
 		}
 	})
 }
@@ -145,7 +146,9 @@ func (s *Server) SetReadOnly(on bool) { s.set(func() { s.readOnly = on }) }
 // Promote makes a replica a master. The previous master keeps accepting writes.
 func (s *Server) Promote() {
 	s.set(func() {
-		s.standby, s.paused, s.lag = false, 0, 0
+		s.standby = false
+		s.paused = 0
+		s.lag = 0
 		for _, o := range s.c.servers {
 			s.timeline = max(s.timeline, o.timeline)
 		}
@@ -156,7 +159,8 @@ func (s *Server) Promote() {
 // Follow makes the server a replica of the newest master.
 func (s *Server) Follow() {
 	s.set(func() {
-		s.standby, s.readOnly = true, false
+		s.standby = true
+		s.readOnly = false
 		for _, o := range s.c.servers {
 			s.timeline = max(s.timeline, o.timeline)
 		}

@@ -163,7 +163,11 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	}
 	var slow time.Duration
 	var fail error
-	s.set(func() { slow, fail = s.slow, s.fail; s.calls++ })
+	s.set(func() {
+		slow = s.slow
+		fail = s.fail
+		s.calls++
+	})
 	if slow > 0 {
 		if err := backoff.Sleep(ctx, slow); err != nil {
 			return nil, err

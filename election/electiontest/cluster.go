@@ -48,7 +48,12 @@ func (c *Cluster) JoinUnsettled(id string) *Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := &Member{
-		c: c, id: id, fate: "alive", tags: map[string]string{}, notify: map[chan<- struct{}]struct{}{}, gone: make(chan struct{}),
+		c:        c,
+		id:       id,
+		fate:     "alive",
+		tags:     map[string]string{},
+		notify:   map[chan<- struct{}]struct{}{},
+		gone:     make(chan struct{}),
 		handlers: map[string]func(ctx context.Context, from string, payload []byte) ([]byte, error){},
 	}
 	c.members[id] = m
@@ -153,7 +158,7 @@ func (m *Member) Alive() []string {
 func (m *Member) Fate(id string) string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	if m.c.cut[[2]string{m.id, id}] || m.c.members[m.id] != m && id != m.id {
+	if m.c.cut[[2]string{m.id, id}] || (m.c.members[m.id] != m && id != m.id) {
 		return "failed"
 	}
 	if o := m.c.members[id]; o != nil {
@@ -205,7 +210,7 @@ func (m *Member) SetTag(key, value string) error {
 func (m *Member) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	if topic == "" || m.c.maxTopic > 0 && len(topic) > m.c.maxTopic {
+	if topic == "" || (m.c.maxTopic > 0 && len(topic) > m.c.maxTopic) {
 		panic(fmt.Sprintf("electiontest: Handle(%q): the topic has %d bytes", topic, len(topic)))
 	}
 	m.handlers[topic] = fn
@@ -222,7 +227,8 @@ var errGone = errors.New("electiontest: the member is gone")
 // responds.
 func (m *Member) Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error) {
 	m.c.mu.Lock()
-	o, cut := m.c.members[to], m.c.cut[[2]string{m.id, to}] || m.c.members[m.id] != m
+	o := m.c.members[to]
+	cut := m.c.cut[[2]string{m.id, to}] || m.c.members[m.id] != m
 	var fn func(ctx context.Context, from string, payload []byte) ([]byte, error)
 	if o != nil {
 		fn = o.handlers[topic]

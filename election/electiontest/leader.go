@@ -44,7 +44,8 @@ func (l *Leader) grant(unfenced bool) uint64 {
 		l.termEnded = make(chan struct{})
 	}
 	if unfenced && !l.unfenced {
-		l.unfenced, l.unfencedEnded = true, make(chan struct{})
+		l.unfenced = true
+		l.unfencedEnded = make(chan struct{})
 	}
 	l.setLocked(election.State{LeaderID: l.id, Term: l.heldTerm, Known: true, Leading: l.unfenced, Reason: "the test granted it"})
 	return l.heldTerm
@@ -66,7 +67,8 @@ func (l *Leader) Revoke(leader string) {
 	if leader != "" {
 		s.Term++
 	}
-	l.heldTerm, l.unfenced = 0, false
+	l.heldTerm = 0
+	l.unfenced = false
 	l.setLocked(s)
 }
 
@@ -99,7 +101,8 @@ func (l *Leader) Watch(ctx context.Context) iter.Seq[election.State] {
 		var last election.State
 		for first := true; ; first = false {
 			l.mu.Lock()
-			s, changed := l.state, l.changed
+			s := l.state
+			changed := l.changed
 			l.mu.Unlock()
 			if first || s != last {
 				last = s
@@ -130,7 +133,9 @@ func (l *Leader) LeadFenced(ctx context.Context, fn func(ctx context.Context, te
 func (l *Leader) lead(ctx context.Context, fn func(ctx context.Context, term uint64) error, unfenced bool) error {
 	for {
 		l.mu.Lock()
-		term, ended, changed := l.heldTerm, l.termEnded, l.changed
+		term := l.heldTerm
+		ended := l.termEnded
+		changed := l.changed
 		if unfenced {
 			ended = l.unfencedEnded
 		}

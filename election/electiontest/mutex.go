@@ -80,7 +80,8 @@ func (s *severable) Conn(ctx context.Context) (*sql.Conn, error) {
 // testMutexExpiry checks that a process with no memory of earlier tries gets an abandoned mutex,
 // and that the holder's TTL decides when.
 func testMutexExpiry(t *testing.T, open func(t *testing.T) election.DB) {
-	db, other := &severable{DB: open(t)}, open(t)
+	db := &severable{DB: open(t)}
+	other := open(t)
 	first := lock(t, newMutex(t, db, "expiry", &election.MutexOptions{TTL: 4 * time.Second}))
 	db.severed.Store(1)
 	ctx := timing.Context(t)

@@ -39,7 +39,8 @@ func files(ctx context.Context, args []string, out io.Writer) int {
 	defer stop()
 	command := ""
 	if len(args) > 0 {
-		command, args = args[0], args[1:]
+		command = args[0]
+		args = args[1:]
 	}
 	switch command {
 	case "copy":
@@ -218,7 +219,8 @@ func progressLine(p filestore.CopyProgress) string {
 		part = float64(p.Objects) / float64(p.TotalObjects)
 	}
 	full := int(part * barWidth)
-	more, left := "+", ""
+	more := "+"
+	left := ""
 	if p.Counted {
 		more = ""
 		if seconds := p.Elapsed.Seconds(); part > 0 && part < 1 && seconds >= 1 {
@@ -231,7 +233,8 @@ func progressLine(p filestore.CopyProgress) string {
 }
 
 func size(n int64) string {
-	f, unit := float64(n), 0
+	f := float64(n)
+	unit := 0
 	for ; f >= 1024 && unit < 4; unit++ {
 		f /= 1024
 	}

@@ -19,9 +19,13 @@ import (
 func databaseCommands() []cli.Command {
 	return []cli.Command{
 		program.Button("db", "recycle", "replace all connections on all servers; no request fails", "database", "recycle connections", ""),
-		{Name: "probe", Summary: "check every database from every server", Run: func(ctx context.Context, args []string, out io.Writer) int {
-			return findings(ctx, args, out, "db probe", "database")
-		}},
+		{
+			Name:    "probe",
+			Summary: "check every database from every server",
+			Run: func(ctx context.Context, args []string, out io.Writer) int {
+				return findings(ctx, args, out, "db probe", "database")
+			},
+		},
 		program.Button("db", "failover", "promote a replica after the master has failed or stopped", "database", "fail over", "[REPLICA]"),
 	}
 }

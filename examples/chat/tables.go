@@ -57,7 +57,8 @@ func databases(ctx context.Context, args []string, out io.Writer) int {
 		}
 		n.Stats("database", &stats)
 		for _, s := range stats.Sources {
-			state, lag := "serves", ""
+			state := "serves"
+			lag := ""
 			switch {
 			case s.Lagging:
 				state = "lagging"
@@ -119,10 +120,12 @@ func fileStores(ctx context.Context, args []string, out io.Writer) int {
 		if !n.Stats("files", &s) {
 			return nil
 		}
-		level, finding := "", ""
+		level := ""
+		finding := ""
 		for _, c := range n.Cards {
 			if c.Name == "files" {
-				level, finding = c.Level, c.Error
+				level = c.Level
+				finding = c.Error
 			}
 		}
 		return [][]any{{n.Name, level, s.Puts, s.Gets, s.Failures, size(s.BytesIn), size(s.BytesOut), finding}}

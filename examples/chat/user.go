@@ -57,37 +57,41 @@ func listUsers(ctx context.Context, args []string, out io.Writer) int {
 
 // changeUser returns the command for an action of api.AccountChange.
 func changeUser(action, summary string) cli.Command {
-	return cli.Command{Name: action, Summary: summary, Run: func(ctx context.Context, args []string, out io.Writer) int {
-		flags := flag.NewFlagSet("user "+action, flag.ContinueOnError)
-		c := program.NewTarget(flags)
-		var fromStdin bool // An argument would show the password in the list of processes.
-		if action == resetPassword {
-			flags.BoolVar(&fromStdin, "stdin", false, "read the password from standard input (default: generate and print one)")
-		}
-		rest, code, ok := program.Parse(flags, args, "NAME")
-		if !ok {
-			return code
-		}
-		change := api.AccountChange{Name: rest[0], Action: action}
-		if fromStdin {
-			text, err := io.ReadAll(io.LimitReader(os.Stdin, 1024)) // The server refuses far less.
-			if err != nil {
-				return program.Failed(fmt.Errorf("the password cannot be read: %w", err))
+	return cli.Command{
+		Name:    action,
+		Summary: summary,
+		Run: func(ctx context.Context, args []string, out io.Writer) int {
+			flags := flag.NewFlagSet("user "+action, flag.ContinueOnError)
+			c := program.NewTarget(flags)
+			var fromStdin bool // An argument would show the password in the list of processes.
+			if action == resetPassword {
+				flags.BoolVar(&fromStdin, "stdin", false, "read the password from standard input (default: generate and print one)")
 			}
-			change.Password = strings.TrimRight(string(text), "\r\n")
-		} else if action == resetPassword {
-			change.Password = rand.Text()
-		}
-		var account api.Account
-		if _, err := c.Request(ctx, "users", change, &account); err != nil {
-			return program.Failed(err)
-		}
-		fmt.Fprintf(out, "%s is %s\n", account.Name, account.State)
-		if fromStdin {
-			fmt.Fprintln(out, "the password is set")
-		} else if action == resetPassword {
-			fmt.Fprintln(out, "new password:", change.Password)
-		}
-		return cli.ExitDone
-	}}
+			rest, code, ok := program.Parse(flags, args, "NAME")
+			if !ok {
+				return code
+			}
+			change := api.AccountChange{Name: rest[0], Action: action}
+			if fromStdin {
+				text, err := io.ReadAll(io.LimitReader(os.Stdin, 1024)) // The server refuses far less.
+				if err != nil {
+					return program.Failed(fmt.Errorf("the password cannot be read: %w", err))
+				}
+				change.Password = strings.TrimRight(string(text), "\r\n")
+			} else if action == resetPassword {
+				change.Password = rand.Text()
+			}
+			var account api.Account
+			if _, err := c.Request(ctx, "users", change, &account); err != nil {
+				return program.Failed(err)
+			}
+			fmt.Fprintf(out, "%s is %s\n", account.Name, account.State)
+			if fromStdin {
+				fmt.Fprintln(out, "the password is set")
+			} else if action == resetPassword {
+				fmt.Fprintln(out, "new password:", change.Password)
+			}
+			return cli.ExitDone
+		},
+	}
 }

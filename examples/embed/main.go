@@ -66,12 +66,17 @@ func main() {
 	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: set.DB, MaxOpenConns: 16})
 	check(err, "set APP_DB to the database, and APP_DRIVER to postgres or sqlite")
 	node := must(cluster.New(cluster.Config{
-		ClusterName: "production", Version: "1.4.9", BindAddr: set.Gossip,
-		Discovery: cluster.SQLDiscovery(db.Master()), Keys: [][]byte{key},
+		ClusterName: "production",
+		Version:     "1.4.9",
+		BindAddr:    set.Gossip,
+		Discovery:   cluster.SQLDiscovery(db.Master()),
+		Keys:        [][]byte{key},
 	}))
 	leader := must(election.New(election.Config{Members: node, DB: db.Master()}))
 	hub := must(wsfanout.New(wsfanout.Config{
-		Transport: node, Authenticate: fromSession, OnConnect: subscribe,
+		Transport:    node,
+		Authenticate: fromSession,
+		OnConnect:    subscribe,
 	}))
 	runner := must(jobs.New(jobs.Config{DB: db.Master(), Leader: leader, Cluster: node}))
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node}))
@@ -80,7 +85,11 @@ func main() {
 	addr := cmp.Or(set.Listen, ":8080")
 	access := console.RequireToken(consoleToken(set.Token, addr))
 	page := must(console.New(console.Config{
-		Parts: parts, Logs: logs, AllowActions: true, Authorize: access, AuthorizeHealth: access,
+		Parts:           parts,
+		Logs:            logs,
+		AllowActions:    true,
+		Authorize:       access,
+		AuthorizeHealth: access,
 	}))
 	http.Handle("/ws", hub)
 	http.Handle("/ha/", page)

@@ -116,7 +116,10 @@ func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeM
 	}))
 
 	c.hub = must(app.Hub(&wsfanout.Config{
-		Node: node, Authenticate: identify, Authorize: mayJoin, OnMessage: c.typing,
+		Node:         node,
+		Authenticate: identify,
+		Authorize:    mayJoin,
+		OnMessage:    c.typing,
 		MaxAuthCalls: 4, // The pages of a lost node take turns, and leave the database to other work.
 		// A page that falls a minute behind gets a gap, and loads the room again.
 		Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxLag: time.Minute} },
@@ -198,8 +201,12 @@ func (c *chat) post(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	query := r.URL.Query()
 	m := message{
-		ID: r.PathValue("id"), Room: r.PathValue("room"), At: time.Now().UnixMilli(),
-		Name: user.User, Body: query.Get("body"), File: query.Get("file"),
+		ID:   r.PathValue("id"),
+		Room: r.PathValue("room"),
+		At:   time.Now().UnixMilli(),
+		Name: user.User,
+		Body: query.Get("body"),
+		File: query.Get("file"),
 	}
 	validPath := slug.MatchString(m.ID) && slug.MatchString(m.Room)
 	validContent := m.Body+m.File != "" && isText(m.Body, 500) && isText(m.File, 255)

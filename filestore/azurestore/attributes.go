@@ -71,10 +71,15 @@ func headers(opts *filestore.PutOptions) *blob.HTTPHeaders {
 // object converts Azure's description of a blob, and returns the ID of the Put that wrote it.
 func object(key string, meta map[string]*string, p *container.BlobProperties) (o filestore.Object, putID string) {
 	o = filestore.Object{
-		Key: key, Size: value(p.ContentLength), Version: version(p.ETag), Modified: value(p.LastModified),
-		ContentType: value(p.ContentType), CacheControl: value(p.CacheControl),
-		ContentDisposition: value(p.ContentDisposition), ContentEncoding: value(p.ContentEncoding),
-		ContentLanguage: value(p.ContentLanguage),
+		Key:                key,
+		Size:               value(p.ContentLength),
+		Version:            version(p.ETag),
+		Modified:           value(p.LastModified),
+		ContentType:        value(p.ContentType),
+		CacheControl:       value(p.CacheControl),
+		ContentDisposition: value(p.ContentDisposition),
+		ContentEncoding:    value(p.ContentEncoding),
+		ContentLanguage:    value(p.ContentLanguage),
 	}
 	all := url.Values{}
 	for name, text := range meta {

@@ -66,7 +66,7 @@ func (c *Config) check() error {
 		errs = append(errs, errors.New("Config.AccountKey and Credential are both set: use one"))
 	}
 	u, err := url.Parse(c.Endpoint)
-	if c.Endpoint != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "") {
+	if c.Endpoint != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "") {
 		errs = append(errs, errors.New("Config.Endpoint is not valid: give an HTTP or HTTPS URL without a query"))
 	}
 	return errors.Join(errs...)
@@ -98,10 +98,13 @@ func newDriver(cfg Config) (_ *driver, err error) {
 		return nil, err
 	}
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Minute,
-		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
-		TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 30 * time.Second,
-		DisableCompression: true, // Otherwise it unpacks a blob whose encoding is gzip.
+		Proxy:                 http.ProxyFromEnvironment,
+		MaxIdleConnsPerHost:   32,
+		IdleConnTimeout:       time.Minute,
+		DialContext:           (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		TLSHandshakeTimeout:   10 * time.Second,
+		ResponseHeaderTimeout: 30 * time.Second,
+		DisableCompression:    true, // Otherwise it unpacks a blob whose encoding is gzip.
 	}
 	opts := &service.ClientOptions{ClientOptions: azcore.ClientOptions{
 		Transport: &http.Client{Transport: attempt.Transport{Next: transport, Refused: isThrottled}},
@@ -171,9 +174,14 @@ func (d *driver) stat(ctx context.Context, key string) (_ filestore.Object, putI
 		return filestore.Object{}, "", translate(ctx, err)
 	}
 	o, putID := object(key, r.Metadata, &container.BlobProperties{
-		ContentLength: r.ContentLength, ETag: r.ETag, LastModified: r.LastModified,
-		ContentType: r.ContentType, CacheControl: r.CacheControl, ContentEncoding: r.ContentEncoding,
-		ContentDisposition: r.ContentDisposition, ContentLanguage: r.ContentLanguage,
+		ContentLength:      r.ContentLength,
+		ETag:               r.ETag,
+		LastModified:       r.LastModified,
+		ContentType:        r.ContentType,
+		CacheControl:       r.CacheControl,
+		ContentEncoding:    r.ContentEncoding,
+		ContentDisposition: r.ContentDisposition,
+		ContentLanguage:    r.ContentLanguage,
 	})
 	return o, putID, nil
 }
@@ -220,9 +228,14 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 			"check that no proxy changes it")
 	}
 	o, putID := object(key, r.Metadata, &container.BlobProperties{
-		ContentLength: size, ETag: r.ETag, LastModified: r.LastModified,
-		ContentType: r.ContentType, CacheControl: r.CacheControl, ContentEncoding: r.ContentEncoding,
-		ContentDisposition: r.ContentDisposition, ContentLanguage: r.ContentLanguage,
+		ContentLength:      size,
+		ETag:               r.ETag,
+		LastModified:       r.LastModified,
+		ContentType:        r.ContentType,
+		CacheControl:       r.CacheControl,
+		ContentEncoding:    r.ContentEncoding,
+		ContentDisposition: r.ContentDisposition,
+		ContentLanguage:    r.ContentLanguage,
 	})
 	if isMarker(o, putID) {
 		r.Body.Close()
@@ -242,8 +255,15 @@ func (d *driver) Delete(ctx context.Context, key string) error {
 
 func (d *driver) Capabilities() filestore.Capabilities {
 	return filestore.Capabilities{
-		IfAbsent: true, IfMatch: true, SignedURL: true, FlatKeys: true, LiteralBackslash: true,
-		Headers: true, Checksum: "md5", MaxObject: maxObject, ReadOnly: d.readOnly,
+		IfAbsent:         true,
+		IfMatch:          true,
+		SignedURL:        true,
+		FlatKeys:         true,
+		LiteralBackslash: true,
+		Headers:          true,
+		Checksum:         "md5",
+		MaxObject:        maxObject,
+		ReadOnly:         d.readOnly,
 	}
 }
 

@@ -30,10 +30,12 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 				yield(filestore.Object{}, translate(ctx, err))
 				return
 			}
-			token, more = next, value(next) != ""
+			token = next
+			more = value(next) != ""
 			for _, o := range page {
 				name := o.Key
-				o.Key, floor = keyOf(name), max(floor, orderedPart(name))
+				o.Key = keyOf(name)
+				floor = max(floor, orderedPart(name))
 				switch {
 				case !strings.HasPrefix(o.Key, prefix):
 				case blobName(o.Key) != name:
@@ -72,20 +74,28 @@ func (d *driver) page(ctx context.Context, prefix, delimiter string, token *stri
 	include := container.ListBlobsInclude{Metadata: true}
 	if delimiter == "" {
 		r, err := d.container.NewListBlobsFlatPager(&container.ListBlobsFlatOptions{
-			Prefix: &prefix, Marker: token, MaxResults: &pageSize, Include: include,
+			Prefix:     &prefix,
+			Marker:     token,
+			MaxResults: &pageSize,
+			Include:    include,
 		}).NextPage(ctx)
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		blobs, next = value(r.Segment).BlobItems, r.NextMarker
+		blobs = value(r.Segment).BlobItems
+		next = r.NextMarker
 	} else {
 		r, err := d.container.NewListBlobsHierarchyPager(delimiter, &container.ListBlobsHierarchyOptions{
-			Prefix: &prefix, Marker: token, MaxResults: &pageSize, Include: include,
+			Prefix:     &prefix,
+			Marker:     token,
+			MaxResults: &pageSize,
+			Include:    include,
 		}).NextPage(ctx)
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		blobs, next = value(r.Segment).BlobItems, r.NextMarker
+		blobs = value(r.Segment).BlobItems
+		next = r.NextMarker
 		for _, folder := range value(r.Segment).BlobPrefixes {
 			page = append(page, filestore.Object{Key: value(folder.Name)})
 		}

@@ -84,7 +84,7 @@ type upload struct {
 func (u *upload) stage(ctx context.Context) error {
 	for {
 		ended, err := u.content.Next(&u.buf, blockSize)
-		if err != nil || ended && (len(u.blocks) == 0 || u.buf.Len() == 0) {
+		if err != nil || (ended && (len(u.blocks) == 0 || u.buf.Len() == 0)) {
 			return err
 		}
 		if len(u.blocks) == blockblob.MaxBlocks {
@@ -120,14 +120,18 @@ func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *file
 	conditions := &blob.AccessConditions{ModifiedAccessConditions: match}
 	if len(u.blocks) > 0 {
 		r, err := u.blob.CommitBlockList(ctx, u.blocks, &blockblob.CommitBlockListOptions{
-			Metadata: meta, HTTPHeaders: headers(opts), AccessConditions: conditions,
+			Metadata:         meta,
+			HTTPHeaders:      headers(opts),
+			AccessConditions: conditions,
 		})
 		o.Version, o.Modified = version(r.ETag), value(r.LastModified)
 		return translate(ctx, err)
 	}
 	body, check := u.body()
 	r, err := u.blob.Upload(ctx, body, &blockblob.UploadOptions{
-		Metadata: meta, HTTPHeaders: headers(opts), AccessConditions: conditions,
+		Metadata:                meta,
+		HTTPHeaders:             headers(opts),
+		AccessConditions:        conditions,
 		TransactionalValidation: check,
 	})
 	o.Version, o.Modified = version(r.ETag), value(r.LastModified)

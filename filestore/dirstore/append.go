@@ -56,8 +56,11 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		if err != nil {
 			return err
 		}
-		st.meta, st.extends = old.meta, old.info
-		st.meta.Key, st.meta.Modified, st.meta.Recorded = key, 0, nil
+		st.meta = old.meta
+		st.extends = old.info
+		st.meta.Key = key
+		st.meta.Modified = 0
+		st.meta.Recorded = nil
 		if err := st.copyFrom(old); err != nil {
 			return err
 		}
@@ -120,7 +123,8 @@ func (st *staged) claimSpare() bool {
 	// Another link may belong to a backup made with cp -l, which must not change.
 	if fi, err := d.root.Lstat(name); err == nil && linkCount(fi) == 1 && fi.Size() <= st.extends.Size() {
 		if f, err := d.root.OpenFile(name, os.O_WRONLY, 0); err == nil {
-			st.meta.Source, st.file = name, f
+			st.meta.Source = name
+			st.file = f
 			return true
 		}
 	}

@@ -41,7 +41,9 @@ func (d *volume) detectLocal() error {
 	default:
 		return top.Close()
 	}
-	d.local, d.top, d.topConn = true, top, conn
+	d.local = true
+	d.top = top
+	d.topConn = conn
 	return nil
 }
 

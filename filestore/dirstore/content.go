@@ -113,7 +113,8 @@ func (c *fileReader) Send(w io.ReaderFrom, n int64) (int64, error) {
 		return 0, errors.ErrUnsupported
 	}
 	sent, err := w.ReadFrom(&io.LimitedReader{R: c.f, N: n})
-	c.pos, c.rest = c.pos+sent, nil
+	c.pos = c.pos + sent
+	c.rest = nil
 	return sent, err
 }
 
@@ -135,7 +136,9 @@ func (c *fileReader) advance(n int, err error) (int, error) {
 // fetch fills buf from pos in another goroutine, and waits until that is done or the context ends.
 func (c *fileReader) fetch() error {
 	c.release()
-	f, at, want := c.f, c.pos, min(c.end-c.pos, readBufferSize)
+	f := c.f
+	at := c.pos
+	want := min(c.end-c.pos, readBufferSize)
 	type fetched struct {
 		piece *[readBufferSize]byte
 		n     int
@@ -160,7 +163,8 @@ func (c *fileReader) fetch() error {
 func (c *fileReader) release() {
 	if c.buf != nil {
 		readBuffers.Put(c.buf)
-		c.buf, c.rest = nil, nil
+		c.buf = nil
+		c.rest = nil
 	}
 }
 
@@ -177,7 +181,9 @@ func (c *fileReader) Seek(offset int64, whence int) (int64, error) {
 	if offset < c.start {
 		return 0, fs.ErrInvalid
 	}
-	c.pos, c.rest, c.sequential = offset, nil, false
+	c.pos = offset
+	c.rest = nil
+	c.sequential = false
 	return offset - c.start, nil
 }
 

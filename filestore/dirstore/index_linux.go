@@ -24,7 +24,8 @@ func openBeneath(dir *os.File, name string) (fd int, err error) {
 	}
 	closed := conn.Control(func(dir uintptr) {
 		fd, err = unix.Openat2(int(dir), name, &unix.OpenHow{
-			Flags: unix.O_RDONLY | unix.O_NONBLOCK | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH,
+			Flags:   unix.O_RDONLY | unix.O_NONBLOCK | unix.O_CLOEXEC,
+			Resolve: unix.RESOLVE_BENEATH,
 		})
 	})
 	switch {

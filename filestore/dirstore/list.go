@@ -31,8 +31,15 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, start string)
 		defer records.close()
 		dir := prefix[:strings.LastIndexByte(prefix, '/')+1]
 		w := walk{
-			driver: d, vol: records.vol, records: records, ctx: ctx, prefix: prefix, start: start,
-			flat: delimiter == "", yield: yield, omitted: map[string]error{},
+			driver:  d,
+			vol:     records.vol,
+			records: records,
+			ctx:     ctx,
+			prefix:  prefix,
+			start:   start,
+			flat:    delimiter == "",
+			yield:   yield,
+			omitted: map[string]error{},
 		}
 		if w.dir(dir) && len(w.omitted) > 0 {
 			yield(filestore.Object{}, &filestore.OmittedError{Files: w.omitted})
@@ -94,12 +101,12 @@ func (w *walk) each(f *folder, fn func(name string, kind fs.FileMode) bool) erro
 			if e.IsDir() {
 				name += "/"
 			}
-			own := f.dir == "" && name == filestore.Reserved || strings.HasPrefix(name, besidePrefix)
+			own := (f.dir == "" && name == filestore.Reserved) || strings.HasPrefix(name, besidePrefix)
 			if !own && !fn(name, e.Type()) {
 				return nil
 			}
 		}
-		if err == io.EOF || err == nil && len(entries) == 0 {
+		if err == io.EOF || (err == nil && len(entries) == 0) {
 			return nil
 		}
 		if err != nil {
@@ -112,8 +119,8 @@ func (w *walk) each(f *folder, fn func(name string, kind fs.FileMode) bool) erro
 // wants reports whether a file or folder may have keys that belong to the listing.
 func (w *walk) wants(key string) bool {
 	isDir := strings.HasSuffix(key, "/")
-	return (strings.HasPrefix(key, w.prefix) || isDir && strings.HasPrefix(w.prefix, key)) &&
-		(key > w.start || isDir && w.flat && strings.HasPrefix(w.start, key))
+	return (strings.HasPrefix(key, w.prefix) || (isDir && strings.HasPrefix(w.prefix, key))) &&
+		(key > w.start || (isDir && w.flat && strings.HasPrefix(w.start, key)))
 }
 
 // nextWindow opens a folder and reads the wanted names that follow last. It blocks.
@@ -226,7 +233,8 @@ func (w *walk) yieldFiles(f *folder, names []string) bool {
 
 // describe returns the object that a name stands for, or fs.ErrNotExist. It blocks.
 func (w *walk) describe(f *folder, name string) (o filestore.Object, err error) {
-	v, key := w.vol, f.dir+name
+	v := w.vol
+	key := f.dir + name
 	if !v.recentlyChecked() {
 		if v, err = w.driver.volume(); err != nil {
 			return o, err
@@ -255,7 +263,7 @@ func (d *volume) checkLink(key string) error {
 		return nil
 	}
 	fi, err := d.root.Stat(key)
-	if err == nil && !fi.IsDir() || errors.Is(absent(err), fs.ErrNotExist) {
+	if (err == nil && !fi.IsDir()) || errors.Is(absent(err), fs.ErrNotExist) {
 		return nil
 	}
 	return errLink

@@ -142,11 +142,19 @@ func (d *volume) knownToHaveNoRecords(key string) bool {
 
 func (m meta) object(key string, fi fs.FileInfo) filestore.Object {
 	o := filestore.Object{
-		Key: key, Size: fi.Size(), Version: version(fi), Modified: fi.ModTime(),
-		SHA256: bytes.Clone(m.SHA256), ContentType: m.ContentType, Metadata: maps.Clone(m.Metadata),
-		CacheControl: m.CacheControl, ContentEncoding: m.ContentEncoding, Expires: m.Expires,
-		ContentDisposition: m.ContentDisposition, ContentLanguage: m.ContentLanguage,
-		RecordedSHA256: bytes.Clone(m.Recorded),
+		Key:                key,
+		Size:               fi.Size(),
+		Version:            version(fi),
+		Modified:           fi.ModTime(),
+		SHA256:             bytes.Clone(m.SHA256),
+		ContentType:        m.ContentType,
+		Metadata:           maps.Clone(m.Metadata),
+		CacheControl:       m.CacheControl,
+		ContentEncoding:    m.ContentEncoding,
+		Expires:            m.Expires,
+		ContentDisposition: m.ContentDisposition,
+		ContentLanguage:    m.ContentLanguage,
+		RecordedSHA256:     bytes.Clone(m.Recorded),
 	}
 	if m.Modified != 0 {
 		o.Modified = time.Unix(0, m.Modified)

@@ -26,9 +26,14 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	}
 
 	m := meta{
-		Key: key, ContentType: opts.ContentType, Metadata: opts.Metadata,
-		CacheControl: opts.CacheControl, ContentEncoding: opts.ContentEncoding, Expires: opts.Expires,
-		ContentDisposition: opts.ContentDisposition, ContentLanguage: opts.ContentLanguage,
+		Key:                key,
+		ContentType:        opts.ContentType,
+		Metadata:           opts.Metadata,
+		CacheControl:       opts.CacheControl,
+		ContentEncoding:    opts.ContentEncoding,
+		Expires:            opts.Expires,
+		ContentDisposition: opts.ContentDisposition,
+		ContentLanguage:    opts.ContentLanguage,
 	}
 
 	return d.write(ctx, func(st *staged) error {

@@ -30,7 +30,7 @@ func (a identity) matches(b identity) bool {
 	if a.store != "" && b.store != "" {
 		return a.store == b.store
 	}
-	return a == identity{} || a.dir != "" && a.dir == b.dir
+	return a == identity{} || (a.dir != "" && a.dir == b.dir)
 }
 
 // readIdentity reads the IDs. It keeps an ID whose file has disappeared.
@@ -54,7 +54,7 @@ func (d *driver) volume() (*volume, error) {
 	old := d.current.Load()
 	fi, err := os.Stat(d.cfg.Dir)
 	age := time.Since(old.opened)
-	unchanged := err == nil && os.SameFile(fi, old.info) ||
+	unchanged := (err == nil && os.SameFile(fi, old.info)) ||
 		errors.Is(err, fs.ErrPermission) // The process has dropped privileges since Open.
 	if unchanged && (age < reopenInterval || err != nil || !old.suspect.Swap(false)) {
 		old.checked.Store(int64(age))

@@ -26,7 +26,7 @@ func (d *volume) move(ctx context.Context, from, to string) error {
 	}
 	src.file.Close()
 	old, _ := d.root.Lstat(to)
-	if d.throughLink(from) || old != nil && os.SameFile(old, src.info) {
+	if d.throughLink(from) || (old != nil && os.SameFile(old, src.info)) {
 		return errors.ErrUnsupported
 	}
 	if old != nil && src.meta.Recorded != nil {
@@ -64,6 +64,8 @@ func (d *volume) writeMovedRecord(m meta, fi fs.FileInfo, from, to string) error
 	if m.lastSum() == nil {
 		return nil
 	}
-	m.Key, m.Source, m.Modified = to, from, time.Now().UnixNano()
+	m.Key = to
+	m.Source = from
+	m.Modified = time.Now().UnixNano()
 	return d.writeRecord(m, fi)
 }

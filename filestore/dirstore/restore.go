@@ -147,7 +147,8 @@ func (d *volume) listShard(dir string) ([]string, error) {
 
 // isPending reports whether the content of a record is still waiting to be renamed.
 func (d *volume) isPending(r record) (_ bool, err error) {
-	dir, names := "", []string{r.Source}
+	dir := ""
+	names := []string{r.Source}
 	if r.Source == "" { // An older release wrote the record.
 		dir = tempDir
 		names, err = d.names(dir, 0)

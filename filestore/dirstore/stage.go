@@ -97,7 +97,8 @@ func (w *hashingWriter) writeFile(b []byte) error {
 
 // seal makes the file and its record durable at the same time, and closes the file.
 func (st *staged) seal() (err error) {
-	d, f := st.vol, st.file
+	d := st.vol
+	f := st.file
 	if st.info, err = f.Stat(); err != nil {
 		return err
 	}
@@ -177,7 +178,7 @@ func (st *staged) discard() {
 // removeUnplacedRecord removes the record of a failed write, unless the file may have got its name.
 func (d *volume) removeUnplacedRecord(key string, fi fs.FileInfo) {
 	now, err := d.root.Lstat(key)
-	if err == nil && !os.SameFile(now, fi) || err != nil && errors.Is(d.absent(key, err), fs.ErrNotExist) {
+	if (err == nil && !os.SameFile(now, fi)) || (err != nil && errors.Is(d.absent(key, err), fs.ErrNotExist)) {
 		_ = d.root.Remove(metaPath(key, fi))
 		_ = d.root.Remove(sparePath(key, fi))
 	}

@@ -84,7 +84,8 @@ func (d *volume) prepare() error {
 	if err := d.writeSmall(name, []byte(rand.Text())); err != nil {
 		return err
 	}
-	links, publish := int32(linksWork), d.root.Link
+	links := int32(linksWork)
+	publish := d.root.Link
 	switch err := d.root.Link(name, name+"-link"); {
 	case err == nil || errors.Is(err, fs.ErrExist): // NFS may have sent the request twice.
 		_ = d.root.Remove(name + "-link")

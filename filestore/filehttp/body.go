@@ -61,7 +61,8 @@ func (b *body) Seek(offset int64, whence int) (int64, error) {
 		offset += b.size
 	}
 	if offset != b.pos {
-		b.pos, b.end = offset, offset
+		b.pos = offset
+		b.end = offset
 	}
 	return offset, nil
 }
@@ -76,7 +77,8 @@ func (b *body) openLocked() error {
 	}
 	length := b.size - b.pos
 	if len(b.spans) > 0 && b.spans[0].start == b.pos {
-		length, b.spans = b.spans[0].length, b.spans[1:]
+		length = b.spans[0].length
+		b.spans = b.spans[1:]
 	}
 	if b.section, b.err = b.file.Section(b.pos, length); b.err == nil {
 		b.end = b.pos + length
@@ -91,7 +93,8 @@ func (b *body) begin(status int) error {
 	if status == http.StatusOK {
 		b.spans = nil
 	} else if len(b.spans) > 1 { // ServeContent has not yet sought the first of several ranges.
-		b.pos, b.end = b.spans[0].start, 0
+		b.pos = b.spans[0].start
+		b.end = 0
 	}
 	return b.openLocked()
 }

@@ -32,7 +32,8 @@ func describe(h http.Header, r *http.Request, f *filestore.File, opts *Options) 
 }
 
 func setHeaders(h http.Header, o filestore.Object, contentType string, opts *Options) {
-	p, policy := media.Present(contentType, opts.Inline), "default-src 'none'; sandbox"
+	p := media.Present(contentType, opts.Inline)
+	policy := "default-src 'none'; sandbox"
 	if p.NeedsViewer {
 		policy = "script-src 'none'"
 	}

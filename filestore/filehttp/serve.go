@@ -110,9 +110,10 @@ func ServeFile(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *
 
 // serve responds with f, or returns an error and leaves w as it was.
 func serve(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Options) error {
-	o, before := f.Object(), w.Header().Clone()
+	o := f.Object()
+	before := w.Header().Clone()
 	ranges := strings.Count(r.Header.Get("Range"), ",") + 1
-	if ranges > maxRanges || ranges > 1 && o.ContentEncoding != "" {
+	if ranges > maxRanges || (ranges > 1 && o.ContentEncoding != "") {
 		r = r.Clone(r.Context())
 		r.Header.Del("Range")
 	}

@@ -55,7 +55,7 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 	}
 	base, err := url.Parse(cfg.BaseURL)
 	if err != nil || strings.ContainsAny(cfg.BaseURL, "?#") ||
-		base.Host == "" && !strings.HasPrefix(cfg.BaseURL, "/") {
+		(base.Host == "" && !strings.HasPrefix(cfg.BaseURL, "/")) {
 		bad(`BaseURL is %q: give a URL or path without a query, such as "/links/"`, cfg.BaseURL)
 	}
 	if len(cfg.Keys) == 0 {
@@ -81,7 +81,7 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 func (s *Signer) SignedURL(_ context.Context, key string, opts *filestore.SignOptions) (string, error) {
 	opts = cmp.Or(opts, &filestore.SignOptions{})
 	method := cmp.Or(opts.Method, http.MethodGet)
-	if method != http.MethodGet && method != http.MethodPut || opts.TTL < 0 || opts.Size < 0 {
+	if (method != http.MethodGet && method != http.MethodPut) || opts.TTL < 0 || opts.Size < 0 {
 		return "", fmt.Errorf("filehttp: SignOptions has Method %q, TTL %s and Size %d: "+
 			"use GET or PUT and no negative value", method, opts.TTL, opts.Size)
 	}
@@ -150,8 +150,10 @@ func (s *Signer) Handler(store *filestore.Store) http.Handler {
 			s.upload(w, r, store, key, query)
 		default:
 			Serve(w, r, store, key, &Options{
-				Filename: query.Get("name"), ContentType: query.Get("type"),
-				Inline: query.Get("inline") != "", Logger: s.cfg.Logger,
+				Filename:     query.Get("name"),
+				ContentType:  query.Get("type"),
+				Inline:       query.Get("inline") != "",
+				Logger:       s.cfg.Logger,
 				CacheControl: "private, no-cache", // A cache must not outlive the link.
 			})
 		}

@@ -32,7 +32,9 @@ func (s *Signer) upload(w http.ResponseWriter, r *http.Request, store *filestore
 	var err error = &http.MaxBytesError{Limit: limit}
 	if r.ContentLength <= limit {
 		o, err = store.Put(r.Context(), key, http.MaxBytesReader(w, r.Body, limit), &filestore.PutOptions{
-			Size: cmp.Or(size, max(r.ContentLength, 0)), ContentType: contentType, Filename: query.Get("name"),
+			Size:        cmp.Or(size, max(r.ContentLength, 0)),
+			ContentType: contentType,
+			Filename:    query.Get("name"),
 		})
 	}
 	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {

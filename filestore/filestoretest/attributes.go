@@ -26,8 +26,12 @@ func headers(t *testing.T, s *filestore.Store) {
 	require.NoError(t, errors.Join(err, z.Close()))
 	for _, opts := range []filestore.PutOptions{
 		{
-			ContentType: "text/plain", CacheControl: "max-age=60", ContentEncoding: "gzip",
-			ContentLanguage: "ja", Expires: "Sun, 31 Jan 2027 00:00:00 GMT", Filename: "報告書 1+1.pdf",
+			ContentType:     "text/plain",
+			CacheControl:    "max-age=60",
+			ContentEncoding: "gzip",
+			ContentLanguage: "ja",
+			Expires:         "Sun, 31 Jan 2027 00:00:00 GMT",
+			Filename:        "報告書 1+1.pdf",
 		},
 		{Expires: "0", Filename: "a  \"b\";\r\n.txt"},
 		{Metadata: map[string]string{

@@ -51,14 +51,17 @@ func (f *Faults) Fail(err error, ops ...string) {
 func (f *Faults) Cut(after int64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.cut, f.cutErr = after, err
+	f.cut = after
+	f.cutErr = err
 }
 
 // Heal removes all faults.
 func (f *Faults) Heal() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.before, f.cut, f.cutErr = nil, -1, nil
+	f.before = nil
+	f.cut = -1
+	f.cutErr = nil
 }
 
 func (f *Faults) check(ctx context.Context, op, key string) error {

@@ -76,7 +76,8 @@ func failedJoins(t *testing.T, s *filestore.Store, parts []filestore.Object) {
 }
 
 func joins(t *testing.T, s *filestore.Store, parts []filestore.Object, content []byte, old filestore.Object) {
-	ctx, sum, calls := t.Context(), sha256.Sum256(content), 0
+	ctx, sum := t.Context(), sha256.Sum256(content)
+	calls := 0
 	opts := &filestore.PutOptions{SHA256: sum[:], ContentType: "a/b", Metadata: map[string]string{"by": "änn"}}
 	if s.Capabilities().Headers {
 		opts.Filename = "報告書.pdf"

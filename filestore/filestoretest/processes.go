@@ -67,7 +67,8 @@ func Race(t *testing.T, s *filestore.Store, processes, keys int, start func(id s
 		require.Equal(t, "ready", p.out.Text())
 		all = append(all, p)
 	}
-	won, started := make([]int, processes), time.Now()
+	won := make([]int, processes)
+	started := time.Now()
 	for key := range keys {
 		for _, p := range all { // All processes get each key at once.
 			_, err := fmt.Fprintln(p.in, key)

@@ -69,7 +69,8 @@ func watchHeap(t *testing.T) func() int64 {
 	runtime.ReadMemStats(&m)
 	before := int64(m.HeapInuse)
 	var most atomic.Int64
-	done, ended := make(chan struct{}), make(chan struct{})
+	done := make(chan struct{})
+	ended := make(chan struct{})
 	look := func() {
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)

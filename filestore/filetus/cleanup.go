@@ -31,7 +31,8 @@ func (h *Handler) Run(ctx context.Context) error {
 // use Run.
 func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 	var errs []error
-	prefix, cutoff := h.cfg.Prefix+"/", time.Now().Add(-h.cfg.TTL)
+	prefix := h.cfg.Prefix + "/"
+	cutoff := time.Now().Add(-h.cfg.TTL)
 	for entry, err := range h.cfg.Store.List(ctx, prefix, "/") {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
@@ -82,7 +83,7 @@ func (h *Handler) settle(ctx context.Context, id string) error {
 	if err = cmp.Or(err, u.inferJoined(ctx)); err != nil {
 		return err
 	}
-	if !u.isContentOf(o) && (u.Phase == joined || o != nil && o.Modified.After(u.saved)) {
+	if !u.isContentOf(o) && (u.Phase == joined || (o != nil && o.Modified.After(u.saved))) {
 		return nil // The key has been written or deleted since, and that must stand.
 	}
 	select {

@@ -104,7 +104,7 @@ func (c *Config) complete() (*url.URL, error) {
 	}
 	base, err := url.Parse(c.BaseURL)
 	if err != nil || strings.ContainsAny(c.BaseURL, "?#") ||
-		base.Host == "" && !strings.HasPrefix(c.BaseURL, "/") {
+		(base.Host == "" && !strings.HasPrefix(c.BaseURL, "/")) {
 		bad(`BaseURL is %q: give a URL or path without a query, such as "/uploads/"`, c.BaseURL)
 	}
 	if c.MaxSize <= 0 {

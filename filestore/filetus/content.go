@@ -60,7 +60,8 @@ func (c *content) ReadAt(b []byte, offset int64) (n int, err error) {
 // readPart fills b as far as the part at offset reaches. After a seek it requests only those bytes.
 func (c *content) readPart(b []byte, offset int64) (n int, err error) {
 	i, _ := slices.BinarySearch(c.ends, offset+1)
-	part, left := c.parts[i], c.ends[i]-offset
+	part := c.parts[i]
+	left := c.ends[i] - offset
 	b = b[:min(int64(len(b)), left)]
 	if c.open == nil || c.next != offset {
 		c.closePart()
@@ -84,10 +85,13 @@ func (c *content) readPart(b []byte, offset int64) (n int, err error) {
 
 // cached returns a reader for a caller that may seek often.
 func (c *content) cached() *io.SectionReader {
-	ahead := &transfer.ReadAhead{Size: c.size(), Fetch: func(b []byte, offset int64) error {
-		_, err := c.ReadAt(b, offset)
-		return err
-	}}
+	ahead := &transfer.ReadAhead{
+		Size: c.size(),
+		Fetch: func(b []byte, offset int64) error {
+			_, err := c.ReadAt(b, offset)
+			return err
+		},
+	}
 	return io.NewSectionReader(ahead, 0, c.size())
 }
 

@@ -78,7 +78,8 @@ func (u *upload) create(ctx context.Context, r *http.Request) error {
 		if err := hook(r, &chosen); err != nil {
 			return err
 		}
-		chosen.ID, chosen.Size = u.ID, u.Size
+		chosen.ID = u.ID
+		chosen.Size = u.Size
 		u.Upload = chosen
 	}
 	if err := filestore.CheckKey(u.Key); err != nil {
@@ -113,7 +114,8 @@ func (s dataStore) GetUpload(ctx context.Context, id string) (tusd.Upload, error
 // forHook returns a copy of the Upload, through which a hook cannot change the state.
 func (u *upload) forHook() Upload {
 	c := u.Upload
-	c.Metadata, c.ClientMetadata = maps.Clone(c.Metadata), maps.Clone(c.ClientMetadata)
+	c.Metadata = maps.Clone(c.Metadata)
+	c.ClientMetadata = maps.Clone(c.ClientMetadata)
 	return c
 }
 
@@ -127,8 +129,11 @@ func (dataStore) AsLengthDeclarableUpload(u tusd.Upload) tusd.LengthDeclarableUp
 // equals the size as success.
 func (u *upload) GetInfo(ctx context.Context) (info tusd.FileInfo, err error) {
 	info = tusd.FileInfo{
-		ID: u.ID, Size: max(u.Size, 0), SizeIsDeferred: u.Size < 0, Offset: u.Offset,
-		MetaData: u.ClientMetadata,
+		ID:             u.ID,
+		Size:           max(u.Size, 0),
+		SizeIsDeferred: u.Size < 0,
+		Offset:         u.Offset,
+		MetaData:       u.ClientMetadata,
 	}
 	if u.Offset == u.Size {
 		err = u.FinishUpload(ctx)
@@ -160,7 +165,8 @@ func (u *upload) DeclareLength(ctx context.Context, length int64) error {
 // the client would start another upload. The response asks for the last byte again instead. An
 // empty file has none, so its upload is cancelled.
 func (u *upload) FinishUpload(ctx context.Context) error {
-	x, err := exchangeOf(ctx), u.awaitFinish(ctx)
+	x := exchangeOf(ctx)
+	err := u.awaitFinish(ctx)
 	if err == nil || isFinal(err) || !x.creates {
 		return err
 	}
@@ -188,7 +194,9 @@ func (u *upload) awaitFinish(ctx context.Context) error {
 	} else if x.creates && u.Size > 0 {
 		timeout = time.After(postFinishTimeout + u.h.slack)
 	}
-	h, id, view := u.h, u.ID, *u
+	h := u.h
+	id := u.ID
+	view := *u
 	u.fresh = false
 	finished := h.finishing.DoChan(id, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(h.cfg.TTL, time.Hour))

@@ -164,7 +164,8 @@ func (u *upload) storeFile(ctx context.Context) (err error) {
 		return nil
 	}
 	next := u.state // Other nodes would withdraw the file again.
-	next.Phase, next.Rejection = joined, nil
+	next.Phase = joined
+	next.Rejection = nil
 	return u.advance(ctx, next)
 }
 

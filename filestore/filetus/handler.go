@@ -45,9 +45,12 @@ func New(cfg Config) (*Handler, error) {
 	composer.UseTerminater(dataStore{h})
 	composer.UseLengthDeferrer(dataStore{h})
 	h.protocol, err = tusd.NewHandler(tusd.Config{
-		StoreComposer: composer, BasePath: "/", MaxSize: cfg.MaxSize, DisableDownload: true,
-		Cors:   cors(cfg.AllowOrigins),
-		Logger: expslog.New(expslog.NewTextHandler(io.Discard, nil)), // See publicError.
+		StoreComposer:   composer,
+		BasePath:        "/",
+		MaxSize:         cfg.MaxSize,
+		DisableDownload: true,
+		Cors:            cors(cfg.AllowOrigins),
+		Logger:          expslog.New(expslog.NewTextHandler(io.Discard, nil)), // See publicError.
 	})
 	if err != nil {
 		return nil, fmt.Errorf("filetus: %w", err)
@@ -61,7 +64,8 @@ func cors(origins []string) *tusd.CorsConfig {
 		quoted = append(quoted, regexp.QuoteMeta(origin))
 	}
 	c := tusd.DefaultCorsConfig
-	c.Disable, c.AllowCredentials = len(origins) == 0, true
+	c.Disable = len(origins) == 0
+	c.AllowCredentials = true
 	c.AllowOrigin = regexp.MustCompile("^(" + strings.Join(quoted, "|") + ")$")
 	return &c
 }
@@ -92,7 +96,7 @@ func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{})
 func (x *exchange) isHead() bool {
 	r := x.request
 	return r.Method == http.MethodHead ||
-		r.Method == http.MethodPost && r.Header.Get("X-HTTP-Method-Override") == http.MethodHead
+		(r.Method == http.MethodPost && r.Header.Get("X-HTTP-Method-Override") == http.MethodHead)
 }
 
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }

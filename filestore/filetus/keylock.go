@@ -51,7 +51,9 @@ type keyLock struct {
 func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context.Context) error) error {
 	sum := sha256.Sum256([]byte(strings.ToLower(u.Key))) // The store may ignore case.
 	l := &keyLock{
-		store: u.h.cfg.Store, holder: u.ID + "-" + change + "-", slack: u.h.leaseSlack,
+		store:  u.h.cfg.Store,
+		holder: u.ID + "-" + change + "-",
+		slack:  u.h.leaseSlack,
 		folder: fmt.Sprintf("%s/%s%x/", u.h.cfg.Prefix, locksFolder, sum),
 	}
 	// The backoff has no fixed limit, or a crowd of uploads would only ever see each other's tickets.

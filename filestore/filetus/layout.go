@@ -91,8 +91,12 @@ func (s *state) tail() int { return s.Parts - s.Layout.Parts }
 
 // withoutTail returns s as it was after the last whole part. s must have a layout.
 func (s *state) withoutTail() state {
-	before, l := *s, s.Layout
-	before.Offset, before.Parts, before.LastPart, before.HashState = l.Offset, l.Parts, l.LastPart, l.HashState
+	before := *s
+	l := s.Layout
+	before.Offset = l.Offset
+	before.Parts = l.Parts
+	before.LastPart = l.LastPart
+	before.HashState = l.HashState
 	return before
 }
 

@@ -40,7 +40,8 @@ func (h *Handler) loadUnleased(ctx context.Context, id string) (*upload, error) 
 		if lease := cmp.Or(string(renewal), u.Finisher); lease == "" || strings.HasPrefix(lease, h.id) {
 			return u, nil
 		} else if lease != seen {
-			seen, since = lease, time.Now()
+			seen = lease
+			since = time.Now()
 		} else if time.Since(since) > leaseTimeout {
 			return u, nil
 		}

@@ -33,7 +33,8 @@ const (
 // receive stores src as parts, and saves the progress after each. length is the announced length of
 // src, or -1. tusd reports a broken connection as io.EOF, so the bytes before it are kept.
 func (u *upload) receive(ctx context.Context, src io.Reader, length int64) (err error) {
-	announced, kept := u.Offset+length, new(bytes.Buffer)
+	announced := u.Offset + length
+	kept := new(bytes.Buffer)
 	for body := bufio.NewReader(src); ; {
 		if _, err := body.Peek(1); err == io.EOF {
 			return nil
@@ -67,7 +68,8 @@ func (u *upload) addPart(ctx context.Context, s state, src io.Reader) (state, er
 	if err != nil {
 		return s, err
 	}
-	name, opts := rand.Text(), &filestore.PutOptions{}
+	name := rand.Text()
+	opts := &filestore.PutOptions{}
 	if s.Parts > 0 {
 		opts.Metadata = map[string]string{previousPart: s.LastPart}
 	}
@@ -79,7 +81,9 @@ func (u *upload) addPart(ctx context.Context, s state, src io.Reader) (state, er
 	if err != nil {
 		return s, err
 	}
-	s.Offset, s.Parts, s.LastPart = s.Offset+o.Size, s.Parts+1, name
+	s.Offset = s.Offset + o.Size
+	s.Parts = s.Parts + 1
+	s.LastPart = name
 	s.HashState, err = sum.(encoding.BinaryMarshaler).MarshalBinary()
 	s.extendLayout(o)
 	return s, err

@@ -69,8 +69,10 @@ func (u *upload) reject(ctx context.Context, cause error) error {
 	response, _ := errors.AsType[tusd.Error](cause)
 	next := u.state
 	next.Phase, next.Rejection = receiving, &rejection{
-		Status: response.HTTPResponse.StatusCode, Code: response.ErrorCode, Message: response.Message,
-		Sent: errors.Is(cause, tusd.ErrNotFound), // The client has cancelled the upload itself.
+		Status:  response.HTTPResponse.StatusCode,
+		Code:    response.ErrorCode,
+		Message: response.Message,
+		Sent:    errors.Is(cause, tusd.ErrNotFound), // The client has cancelled the upload itself.
 	}
 	return u.advance(ctx, next)
 }
@@ -95,7 +97,7 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 		if err == nil {
 			return u.claim(ctx, o.Version)
 		}
-		if !errors.Is(err, filestore.ErrPrecondition) && !errors.Is(err, fs.ErrExist) || attempt == joinAttempts {
+		if (!errors.Is(err, filestore.ErrPrecondition) && !errors.Is(err, fs.ErrExist)) || attempt == joinAttempts {
 			return err
 		}
 		if err := u.checkUnchanged(ctx); err != nil {
@@ -138,20 +140,25 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 		return nil
 	}
 	next := u.state
-	next.Prepared, next.Earlier, next.EarlierOwner, next.EarlierStamp = true, "", "", stamp(o)
+	next.Prepared = true
+	next.Earlier = ""
+	next.EarlierOwner = ""
+	next.EarlierStamp = stamp(o)
 	if o != nil {
 		owner, err := u.h.owner(ctx, o)
-		if err != nil || u.Prepared && (owner == u.ID || owner == "" && !recent && u.isContentOf(o)) {
+		if err != nil || (u.Prepared && (owner == u.ID || (owner == "" && !recent && u.isContentOf(o)))) {
 			return err
 		}
-		next.Earlier, next.EarlierOwner = "earlier-"+rand.Text(), owner
+		next.Earlier = "earlier-" + rand.Text()
+		next.EarlierOwner = owner
 	}
 	if next.Earlier != "" {
 		_, err = u.h.cfg.Store.Copy(ctx, u.Key, u.h.partsDir(u.ID)+next.Earlier)
 	}
 	// A damaged file must not block the upload that replaces it.
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, filestore.ErrCorrupt) {
-		next.Earlier, next.EarlierOwner = "", ""
+		next.Earlier = ""
+		next.EarlierOwner = ""
 	} else if err != nil {
 		return err
 	}
@@ -192,7 +199,7 @@ func (u *upload) withdrawLocked(ctx context.Context) error {
 	}
 	// The restored file belongs to another upload, which may have been rejected in the meantime.
 	other, err := u.h.load(ctx, u.EarlierOwner)
-	if errors.Is(err, tusd.ErrNotFound) || err == nil && other.Phase == completed {
+	if errors.Is(err, tusd.ErrNotFound) || (err == nil && other.Phase == completed) {
 		return nil
 	}
 	if err == nil {

@@ -145,7 +145,10 @@ func (u *upload) write(ctx context.Context, next state, opts *filestore.PutOptio
 	}
 	o, err := u.h.cfg.Store.WriteFile(ctx, u.h.stateKey(u.ID), b, opts)
 	if err == nil {
-		u.state, u.stored, u.version, u.saved, u.fresh = next, next.step(), o.Version, o.Modified, last
+		u.state, u.stored = next, next.step()
+		u.version = o.Version
+		u.saved = o.Modified
+		u.fresh = last
 	}
 	return err
 }

@@ -42,9 +42,15 @@ func metadata(opts *filestore.PutOptions, sum []byte, putID string) map[string]s
 // object converts the server's description of an object. Its generation is the Version.
 func object(a *storage.ObjectAttrs) filestore.Object {
 	o := filestore.Object{
-		Key: a.Name, Size: a.Size, Version: strconv.FormatInt(a.Generation, 10), Modified: a.Updated,
-		ContentType: a.ContentType, CacheControl: a.CacheControl, ContentEncoding: a.ContentEncoding,
-		ContentDisposition: a.ContentDisposition, ContentLanguage: a.ContentLanguage,
+		Key:                a.Name,
+		Size:               a.Size,
+		Version:            strconv.FormatInt(a.Generation, 10),
+		Modified:           a.Updated,
+		ContentType:        a.ContentType,
+		CacheControl:       a.CacheControl,
+		ContentEncoding:    a.ContentEncoding,
+		ContentDisposition: a.ContentDisposition,
+		ContentLanguage:    a.ContentLanguage,
 	}
 	for name, value := range a.Metadata {
 		switch value = filestore.DecodeMetadata(value); name {

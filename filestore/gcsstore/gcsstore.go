@@ -59,7 +59,7 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	}
 	if endpoint := strings.TrimSuffix(cfg.Endpoint, "/"); endpoint != "" {
 		u, err := url.Parse(endpoint)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || endpoint != u.Scheme+"://"+u.Host {
+		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || endpoint != u.Scheme+"://"+u.Host {
 			return nil, fmt.Errorf("gcsstore: Config.Endpoint is %q: give https://HOST", cfg.Endpoint)
 		}
 		d.insecure = u.Scheme == "http"
@@ -99,8 +99,16 @@ func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, e
 
 func (d *driver) Capabilities() filestore.Capabilities {
 	return filestore.Capabilities{
-		IfAbsent: true, IfMatch: true, SignedURL: true, Copy: true, FlatKeys: true, LiteralBackslash: true,
-		Headers: true, Checksum: "crc32c", MaxObject: 5 << 40, ReadOnly: d.readOnly,
+		IfAbsent:         true,
+		IfMatch:          true,
+		SignedURL:        true,
+		Copy:             true,
+		FlatKeys:         true,
+		LiteralBackslash: true,
+		Headers:          true,
+		Checksum:         "crc32c",
+		MaxObject:        5 << 40,
+		ReadOnly:         d.readOnly,
 	}
 }
 

@@ -80,7 +80,7 @@ func download(ctx context.Context, o *storage.ObjectHandle, offset, length int64
 		return nil, err
 	}
 	b.opened.Store(true)
-	if b.r.Attrs.Decompressed || b.r.Attrs.StartOffset != offset || length > 0 && b.r.Remain() != length {
+	if b.r.Attrs.Decompressed || b.r.Attrs.StartOffset != offset || (length > 0 && b.r.Remain() != length) {
 		b.Close()
 		return nil, errors.New("the response has other bytes than the stored ones that were asked for: " +
 			"check that no proxy changes it")

@@ -25,7 +25,10 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 // wait for the next page, because the emulator sends folders early and repeats them.
 func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string) iter.Seq2[filestore.Object, error] {
 	query := &storage.Query{
-		Prefix: prefix, Delimiter: delimiter, StartOffset: namePart(after), Projection: storage.ProjectionNoACL,
+		Prefix:      prefix,
+		Delimiter:   delimiter,
+		StartOffset: namePart(after),
+		Projection:  storage.ProjectionNoACL,
 	}
 	return func(yield func(filestore.Object, error) bool) {
 		pager := iterator.NewPager(d.bucket.Objects(ctx, query), pageSize, "")

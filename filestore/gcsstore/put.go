@@ -97,12 +97,15 @@ func upload(
 	if ended {
 		sum = c.Sum()
 		w.ChunkSize = head.Len() + 1 // one request, and no larger buffer than it needs
-		w.CRC32C, w.SendCRC32C = crc32.Checksum(head.Bytes(), crc32.MakeTable(crc32.Castagnoli)), true
+		w.CRC32C = crc32.Checksum(head.Bytes(), crc32.MakeTable(crc32.Castagnoli))
+		w.SendCRC32C = true
 	}
 	w.Metadata = metadata(opts, sum, id)
 	w.ContentType = cmp.Or(opts.ContentType, untyped) // The SDK would guess one.
-	w.CacheControl, w.ContentDisposition = opts.CacheControl, opts.ContentDisposition
-	w.ContentEncoding, w.ContentLanguage = opts.ContentEncoding, opts.ContentLanguage
+	w.CacheControl = opts.CacheControl
+	w.ContentDisposition = opts.ContentDisposition
+	w.ContentEncoding = opts.ContentEncoding
+	w.ContentLanguage = opts.ContentLanguage
 	if _, err = io.Copy(w, io.MultiReader(&head, c)); err == nil {
 		closing.Store(true)
 		err = w.Close()

@@ -60,7 +60,9 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 // that a stored type can prevail over the link's. So a link is inline only if the stored type cannot
 // run scripts either, and then it names the generation that has this type.
 func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.SignOptions) (url.Values, error) {
-	query, kind, inline := url.Values{}, opts.ContentType, false
+	query := url.Values{}
+	kind := opts.ContentType
+	inline := false
 	if opts.Inline {
 		o, err := d.Stat(ctx, key)
 		if err == nil && kind == "" {

@@ -63,8 +63,10 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	}
 	d.version++
 	o := opts.Object(key)
-	o.Size, o.SHA256 = int64(len(content)), sum[:]
-	o.Version, o.Modified = strconv.FormatUint(d.version, 10), time.Now()
+	o.Size = int64(len(content))
+	o.SHA256 = sum[:]
+	o.Version = strconv.FormatUint(d.version, 10)
+	o.Modified = time.Now()
 	d.objects[key] = object{o, content}
 	return clone(o), nil
 }
@@ -165,7 +167,8 @@ func (d *driver) Capabilities() filestore.Capabilities {
 func (d *driver) Close() error { return nil }
 
 func clone(o filestore.Object) filestore.Object {
-	o.SHA256, o.Metadata = bytes.Clone(o.SHA256), maps.Clone(o.Metadata)
+	o.SHA256 = bytes.Clone(o.SHA256)
+	o.Metadata = maps.Clone(o.Metadata)
 	return o
 }
 

@@ -328,8 +328,8 @@ func (m *Mirror) removeInstallation(ctx context.Context, id, lineage string, ins
 		}
 		name := strings.TrimPrefix(o.Key, m.key(id, ""))
 		mayBeInUse := strings.HasSuffix(name, bundleName("")) ||
-			strings.HasPrefix(name, enabledPrefix) && name != enabledPrefix+lineage
-		if name == manifestName || mayBeInUse && o.Modified.After(installed) {
+			(strings.HasPrefix(name, enabledPrefix) && name != enabledPrefix+lineage)
+		if name == manifestName || (mayBeInUse && o.Modified.After(installed)) {
 			continue
 		}
 		if err := m.cfg.Store.Delete(ctx, o.Key); !errors.Is(err, fs.ErrNotExist) || !m.isUnlisted(ctx, o.Key) {

@@ -197,8 +197,13 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, err
 	}
 	return &Mirror{
-		cfg: cfg, wake: make(chan struct{}, 1), local: map[string]Extension{}, failed: map[string]error{}, retired: map[string]time.Time{},
-		manifests: map[string]cachedManifest{}, watchers: map[chan<- struct{}]struct{}{},
+		cfg:       cfg,
+		wake:      make(chan struct{}, 1),
+		local:     map[string]Extension{},
+		failed:    map[string]error{},
+		retired:   map[string]time.Time{},
+		manifests: map[string]cachedManifest{},
+		watchers:  map[chan<- struct{}]struct{}{},
 	}, nil
 }
 

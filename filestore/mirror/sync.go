@@ -112,8 +112,10 @@ func (m *Mirror) syncAll(ctx context.Context) error {
 // have changed since the last call. failed holds the extensions whose state cannot be read.
 func (m *Mirror) readDesired(ctx context.Context) (want map[string]desired, failed map[string]error, err error) {
 	prefix := m.cfg.Prefix + "/"
-	versions, enabled := map[string]string{}, map[string]bool{}
-	want, failed = map[string]desired{}, map[string]error{}
+	versions := map[string]string{}
+	enabled := map[string]bool{}
+	want = map[string]desired{}
+	failed = map[string]error{}
 	for o, err := range m.cfg.Store.List(ctx, prefix, "") {
 		if omitted, ok := errors.AsType[*filestore.OmittedError](err); ok && omitted.Files[prefix] == nil {
 			for key, cause := range omitted.Files {
@@ -304,7 +306,8 @@ func (m *Mirror) commit(before, after map[string]Extension, failed map[string]er
 			delete(m.retired, name)
 		}
 	}
-	m.local, m.failed = after, failed
+	m.local = after
+	m.failed = failed
 	if changed {
 		m.notifyLocked()
 	}

@@ -25,12 +25,17 @@ const (
 func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 	header := func(name string) string { return toUTF8(i.Metadata.Get(name)) }
 	o := filestore.Object{
-		Key: strings.TrimPrefix(i.Key, d.prefix), Size: i.Size, Version: strings.Trim(i.ETag, `"`),
+		Key:      strings.TrimPrefix(i.Key, d.prefix),
+		Size:     i.Size,
+		Version:  strings.Trim(i.ETag, `"`),
 		Modified: i.LastModified.Truncate(time.Second), // A listing may be more precise than a header.
 
-		ContentType: i.ContentType, CacheControl: header("Cache-Control"), Expires: header(rawExpires),
-		ContentDisposition: header("Content-Disposition"), ContentLanguage: header("Content-Language"),
-		ContentEncoding: encodingOf(i),
+		ContentType:        i.ContentType,
+		CacheControl:       header("Cache-Control"),
+		Expires:            header(rawExpires),
+		ContentDisposition: header("Content-Disposition"),
+		ContentLanguage:    header("Content-Language"),
+		ContentEncoding:    encodingOf(i),
 	}
 	for name, value := range i.UserMetadata {
 		switch name = strings.ToLower(name); name {
@@ -92,17 +97,26 @@ func (d *driver) options(opts *filestore.PutOptions, sum []byte) minio.PutObject
 		m[metaExpires] = filestore.EncodeMetadata(opts.Expires)
 	}
 	return minio.PutObjectOptions{
-		UserMetadata: m, ContentType: opts.ContentType, CacheControl: opts.CacheControl,
-		ContentDisposition: opts.ContentDisposition, ContentEncoding: opts.ContentEncoding,
-		ContentLanguage: opts.ContentLanguage, Expires: expires,
-		ServerSideEncryption: d.sse, StorageClass: d.cfg.StorageClass, DisableContentSha256: true,
+		UserMetadata:         m,
+		ContentType:          opts.ContentType,
+		CacheControl:         opts.CacheControl,
+		ContentDisposition:   opts.ContentDisposition,
+		ContentEncoding:      opts.ContentEncoding,
+		ContentLanguage:      opts.ContentLanguage,
+		Expires:              expires,
+		ServerSideEncryption: d.sse,
+		StorageClass:         d.cfg.StorageClass,
+		DisableContentSha256: true,
 	}
 }
 
 // stored describes an object that has just been written.
 func stored(key string, info minio.UploadInfo, n int64, sum []byte, opts *filestore.PutOptions) filestore.Object {
 	o := opts.Object(key)
-	o.Size, o.SHA256, o.Version, o.Modified = n, sum, strings.Trim(info.ETag, `"`), info.LastModified
+	o.Size = n
+	o.SHA256 = sum
+	o.Version = strings.Trim(info.ETag, `"`)
+	o.Modified = info.LastModified
 	if o.Modified.IsZero() {
 		o.Modified = time.Now()
 	}

@@ -22,7 +22,8 @@ import (
 // connect creates the driver's clients. It sends no request.
 func (d *driver) connect() (err error) {
 	c := &d.cfg
-	quick, slow := c.Transport, c.Transport
+	quick := c.Transport
+	slow := c.Transport
 	d.closeIdle = func() {}
 	if c.Transport == nil {
 		roots, err := c.roots()
@@ -31,7 +32,8 @@ func (d *driver) connect() (err error) {
 		}
 		q := c.transport(c.RequestTimeout, roots)
 		s := c.transport(max(slowTimeout, c.RequestTimeout), roots)
-		quick, slow = q, s
+		quick = q
+		slow = s
 		d.closeIdle = func() { q.CloseIdleConnections(); s.CloseIdleConnections() }
 	}
 	d.keys = newKeySource(c, quick)
@@ -57,8 +59,12 @@ func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 		transport = throttleBackoff{transport, c.RequestTimeout / time.Duration(3*c.MaxRetries)}
 	}
 	core, err := minio.NewCore(c.Endpoint, &minio.Options{
-		Creds: d.creds, Secure: !c.NoTLS, Region: region, MaxRetries: c.MaxRetries,
-		Transport: transport, BucketLookup: c.lookup(),
+		Creds:        d.creds,
+		Secure:       !c.NoTLS,
+		Region:       region,
+		MaxRetries:   c.MaxRetries,
+		Transport:    transport,
+		BucketLookup: c.lookup(),
 	})
 	if err == nil && c.Trace != nil {
 		core.TraceOn(traceWriter{&d.tracing, c.Trace})

@@ -111,12 +111,14 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 	if fitsOnePart := opts.Size != 0 && opts.Size <= min(partSize, o.Size); fitsOnePart && o.Size <= maxPart {
 		copySize = o.Size
 	} else if o.Size < partSize && put.Size <= o.Size*int64(d.cfg.maxParts) {
-		copySize, partSize = o.Size, o.Size
+		copySize = o.Size
+		partSize = o.Size
 	}
 	longer, err := d.multipart(ctx, key, put, nil, func(u *upload) (int64, []byte, error) {
 		copied := o.Size - o.Size%copySize
 		if err := u.copyParts(ctx, o, copied, copySize); errors.Is(err, errors.ErrUnsupported) {
-			copied, u.parts = 0, nil
+			copied = 0
+			u.parts = nil
 		} else if err != nil {
 			return 0, nil, err
 		}
@@ -156,7 +158,7 @@ func (u *upload) copyParts(ctx context.Context, from filestore.Object, size, par
 	}
 	wg.Wait()
 	for _, err := range errs {
-		if isRefusal(err) || err != nil && !u.d.canCopyParts.Load() && unlessServerError(err) == nil {
+		if isRefusal(err) || (err != nil && !u.d.canCopyParts.Load() && unlessServerError(err) == nil) {
 			return errors.ErrUnsupported
 		} else if err != nil {
 			return u.d.translateError(ctx, err)

@@ -57,8 +57,11 @@ func (c *Config) defaultChain(transport http.RoundTripper) func(context.Context)
 
 func (c *Config) value(keys Credentials) credentials.Value {
 	v := credentials.Value{
-		AccessKeyID: keys.AccessKey, SecretAccessKey: keys.SecretKey, SessionToken: keys.SessionToken,
-		Expiration: keys.Expires, SignerType: credentials.SignatureV4,
+		AccessKeyID:     keys.AccessKey,
+		SecretAccessKey: keys.SecretKey,
+		SessionToken:    keys.SessionToken,
+		Expiration:      keys.Expires,
+		SignerType:      credentials.SignatureV4,
 	}
 	if c.SignV2 {
 		v.SignerType = credentials.SignatureV2

@@ -47,7 +47,8 @@ func (d *driver) translateError(ctx context.Context, err error) error {
 	if errors.Is(err, ErrCredentials) || errors.Is(err, ErrUnreachable) { // translated already
 		return err
 	}
-	denied, state := code(err) == "AccessDenied", keysInvalid
+	denied := code(err) == "AccessDenied"
+	state := keysInvalid
 	if denied { // The response to a HEAD request has no other code.
 		state = keysDoubted
 	}

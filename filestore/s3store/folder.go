@@ -34,7 +34,7 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 			})
 			for end := len(prefix); end < len(i.Key); end++ {
 				folder := i.Key[:end+1]
-				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || folder == i.Key && i.Size > 0 {
+				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || (folder == i.Key && i.Size > 0) {
 					continue
 				}
 				if slices.Contains(objects, i.Key[:end]) { // This server lists the object and the keys below it.

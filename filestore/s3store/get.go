@@ -148,7 +148,8 @@ func newContent(ctx context.Context, body io.ReadCloser, start, size int64, opts
 	offset := min(opts.Offset, size)
 	c := &content{ReadCloser: body, ctx: ctx, skip: offset - start, left: size - offset, toEnd: true}
 	if opts.Length > 0 && opts.Length < c.left {
-		c.left, c.toEnd = opts.Length, false
+		c.left = opts.Length
+		c.toEnd = false
 	}
 	return c
 }

@@ -41,7 +41,7 @@ func (d *driver) exists(ctx context.Context, name string) (bool, error) {
 // SeaweedFS accept but should not, or whose refusal a proxy may lose. It does nothing on other
 // servers.
 func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptions) error {
-	if !d.server().hidesBelow && !d.server().realFolders || strings.HasPrefix(key, filestore.Reserved) {
+	if (!d.server().hidesBelow && !d.server().realFolders) || strings.HasPrefix(key, filestore.Reserved) {
 		return nil
 	}
 	if err := d.checkSpelling(ctx, key); err != nil {

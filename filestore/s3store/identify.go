@@ -35,7 +35,8 @@ func (d *driver) identify(ctx context.Context, prefix string) {
 		aliases = []string{strings.Replace(name, "/", `\`, 1), path.Dir(name)}
 	}
 	f := *old
-	f.unidentified, f.realFolders = false, false
+	f.unidentified = false
+	f.realFolders = false
 	for _, alias := range aliases {
 		body, _, _, err := d.core.GetObject(ctx, d.cfg.Bucket, alias, minio.GetObjectOptions{})
 		if err == nil {

@@ -65,7 +65,8 @@ func newKeySource(c *Config, transport http.RoundTripper) *keySource {
 	switch {
 	case c.AccessKey != "":
 		keys := Credentials{AccessKey: c.AccessKey, SecretKey: c.SecretKey, SessionToken: c.SessionToken}
-		k.current, k.found = c.value(keys), true
+		k.current = c.value(keys)
+		k.found = true
 	case c.Credentials != nil:
 		k.fetch = c.fromProvider
 	default:
@@ -167,13 +168,16 @@ func (k *keySource) startLocked() *refresh {
 func (k *keySource) finish(keys credentials.Value, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.running, k.state, k.failure = nil, keysTrusted, err
+	k.running = nil
+	k.state = keysTrusted
+	k.failure = err
 	next := refreshInterval
 	if err != nil {
 		next = backoff.Delay(k.failures, refreshBackoff, refreshInterval)
 		k.failures++
 		if keys.SignerType == credentials.SignatureAnonymous && !k.usableLocked() {
-			k.current, k.found = keys, true
+			k.current = keys
+			k.found = true
 		}
 	} else {
 		if !keys.Expiration.IsZero() {
@@ -182,7 +186,9 @@ func (k *keySource) finish(keys credentials.Value, err error) {
 			}
 			next = time.Until(keys.Expiration) / 2
 		}
-		k.current, k.found, k.failures = keys, true, 0
+		k.current = keys
+		k.found = true
+		k.failures = 0
 	}
 	if k.timer != nil {
 		k.timer.Stop()

@@ -44,7 +44,8 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string) iter.Seq2[filestore.Object, error] {
 	return func(yield func(filestore.Object, error) bool) {
 		stored := d.storedName(prefix)
-		omitted, empty := map[string]error{}, true
+		omitted := map[string]error{}
+		empty := true
 		start := ""
 		if rest, ok := strings.CutPrefix(after, prefix); ok && isPlainMarker(rest) {
 			start = stored + rest
@@ -57,7 +58,9 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 			all = d.withFolderContents(ctx, stored, all)
 		}
 		for i := range all {
-			o, show, err := d.object(i), true, i.Err
+			o := d.object(i)
+			show := true
+			err := i.Err
 			o.Key = prefix + strings.TrimPrefix(i.Key, stored)
 			switch {
 			case !isFolder(i), i.Size > 0 && delimiter == "": // The Store reports the final slash.
@@ -122,7 +125,10 @@ func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool
 			return
 		}
 		opts := minio.ListObjectsOptions{
-			Prefix: prefix, StartAfter: after, Recursive: recursive, MaxKeys: size,
+			Prefix:     prefix,
+			StartAfter: after,
+			Recursive:  recursive,
+			MaxKeys:    size,
 		}
 		omitOwners(&opts)
 		first := true

@@ -46,7 +46,7 @@ func (d *driver) partSize(size int64) (int64, error) {
 
 // putParts uploads content that is longer than one part. first holds a part and one more byte.
 func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
-	if f := d.server(); opts.IfAbsent && !f.partsIfAbsent || opts.IfMatch != "" && !f.partsIfMatch {
+	if f := d.server(); (opts.IfAbsent && !f.partsIfAbsent) || (opts.IfMatch != "" && !f.partsIfMatch) {
 		return filestore.Object{}, fmt.Errorf("a condition on more than %d bytes: %w by this server",
 			d.cfg.PartSize, errors.ErrUnsupported)
 	}
@@ -133,7 +133,8 @@ func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize
 		}
 		n := len(first)
 		if first != nil {
-			buf, first = first, nil
+			buf = first
+			first = nil
 		} else {
 			if buf == nil {
 				buf = newBuffer(partSize + 1)[:partSize]
@@ -192,7 +193,10 @@ func (u *upload) putPart(ctx context.Context, number int, b []byte) (minio.Compl
 	err := d.protected(b, nil, func(p protection) (err error) {
 		done, err = d.core.PutObjectPart(ctx, d.cfg.Bucket, d.key(u.key), u.id, number,
 			bytes.NewReader(b), int64(len(b)), minio.PutObjectPartOptions{
-				Md5Base64: p.md5, Sha256Hex: p.sha256, CustomHeader: p.header, DisableContentSha256: true,
+				Md5Base64:            p.md5,
+				Sha256Hex:            p.sha256,
+				CustomHeader:         p.header,
+				DisableContentSha256: true,
 			})
 		return err
 	})

@@ -19,10 +19,12 @@ const joinsInFlight = 8 // requests of one JoinParts or EraseParts
 
 func (d *driver) PartLimits() filestore.PartLimits {
 	limits := filestore.PartLimits{
-		MinPart: minPart, MaxPart: maxPart, MaxObject: min(int64(d.cfg.maxParts)*maxPart, 5<<40),
+		MinPart:   minPart,
+		MaxPart:   maxPart,
+		MaxObject: min(int64(d.cfg.maxParts)*maxPart, 5<<40),
 	}
 	// With CRC32C, the probe's upload names that algorithm, which some servers refuse to copy into.
-	if d.canCopyParts.Load() || d.cfg.Checksum == "crc32c" && d.canCopy.Load() {
+	if d.canCopyParts.Load() || (d.cfg.Checksum == "crc32c" && d.canCopy.Load()) {
 		limits.MaxParts = d.cfg.maxParts
 	}
 	return limits
@@ -42,7 +44,7 @@ func (d *driver) JoinParts(ctx context.Context, key string, parts []filestore.Ob
 	if err := d.keys.await(ctx); err != nil {
 		return filestore.Object{}, err
 	}
-	if f := d.server(); opts.IfAbsent && !f.partsIfAbsent || opts.IfMatch != "" && !f.partsIfMatch {
+	if f := d.server(); (opts.IfAbsent && !f.partsIfAbsent) || (opts.IfMatch != "" && !f.partsIfMatch) {
 		return filestore.Object{}, fmt.Errorf("a condition on joined parts: %w by this server", errors.ErrUnsupported)
 	}
 	// The upload names no checksum algorithm, because the client does not return the checksums of

@@ -151,7 +151,8 @@ func (p *prober) put(ctx context.Context, key string, opts filestore.PutOptions)
 	condition(&put, &opts)
 	info, err := p.d.send(ctx, key, []byte(probeText), nil, put)
 	if err == nil && key == p.key {
-		p.etag, p.sendsETags = info.ETag, info.ETag != ""
+		p.etag = info.ETag
+		p.sendsETags = info.ETag != ""
 	}
 	return err
 }
@@ -324,7 +325,8 @@ func (p *prober) parts(ctx context.Context) error {
 
 // names finds out how the server treats a backslash, and a key below an object.
 func (p *prober) names(ctx context.Context) error {
-	d, below := p.d, p.key+"/below"
+	d := p.d
+	below := p.key + "/below"
 	alias := d.key(path.Dir(p.key) + `\` + path.Base(p.key))
 	_, err := d.core.StatObject(ctx, d.cfg.Bucket, alias, minio.StatObjectOptions{})
 	p.foldsBackslash, p.literalBackslash = err == nil, code(err) == "NoSuchKey"
@@ -333,7 +335,8 @@ func (p *prober) names(ctx context.Context) error {
 	}
 	if err := p.put(ctx, below, filestore.PutOptions{}); err != nil {
 		if !errors.Is(translate(err), filestore.ErrInvalidKey) { // The next one may be accepted.
-			p.hidesBelow, p.realFolders = !p.foldsBackslash, p.foldsBackslash
+			p.hidesBelow = !p.foldsBackslash
+			p.realFolders = p.foldsBackslash
 		}
 		if p.realFolders {
 			return unlessServerError(err)
@@ -353,7 +356,10 @@ func (p *prober) names(ctx context.Context) error {
 		}
 		listed[i.Key] = true
 	}
-	hasObject, hasBelow := listed[name], listed[name+"/below"]
-	p.flat, p.hidesBelow, p.realFolders = hasObject && hasBelow, hasObject && !hasBelow, hasBelow && !hasObject
+	hasObject := listed[name]
+	hasBelow := listed[name+"/below"]
+	p.flat = hasObject && hasBelow
+	p.hidesBelow = hasObject && !hasBelow
+	p.realFolders = hasBelow && !hasObject
 	return nil
 }

@@ -61,7 +61,8 @@ func (t plainObjects) RoundTrip(r *http.Request) (*http.Response, error) {
 	if rootElement(body) != "Error" {
 		body = []byte(foreignNotFound)
 	}
-	res.Body, res.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	res.Body = io.NopCloser(bytes.NewReader(body))
+	res.ContentLength = int64(len(body))
 	return res, nil
 }
 

@@ -27,9 +27,9 @@ type checkedResults struct{ next http.RoundTripper }
 func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 	lists := r.Method == http.MethodGet && r.URL.Query().Has("list-type")
 	writes := r.Header.Get("X-Amz-Copy-Source") != "" ||
-		r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
+		(r.Method == http.MethodPost && r.URL.Query().Has("uploadId"))
 	res, err := t.next.RoundTrip(r)
-	if err != nil || res.StatusCode != http.StatusOK || !lists && !writes {
+	if err != nil || res.StatusCode != http.StatusOK || (!lists && !writes) {
 		return res, err
 	}
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxResult))
@@ -37,13 +37,15 @@ func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	root := rootElement(body)
-	if root == "Error" || lists && !strings.HasPrefix(root, "List") || writes && !hasETag(body) {
-		res.StatusCode, res.Status = http.StatusInternalServerError, "500 Internal Server Error"
+	if root == "Error" || (lists && !strings.HasPrefix(root, "List")) || (writes && !hasETag(body)) {
+		res.StatusCode = http.StatusInternalServerError
+		res.Status = "500 Internal Server Error"
 		if root != "Error" {
 			body = []byte(noResult)
 		}
 	}
-	res.Body, res.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	res.Body = io.NopCloser(bytes.NewReader(body))
+	res.ContentLength = int64(len(body))
 	return res, nil
 }
 

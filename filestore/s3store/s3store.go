@@ -76,10 +76,19 @@ func (d *driver) key(key string) string { return d.prefix + key }
 func (d *driver) Capabilities() filestore.Capabilities {
 	f := d.server()
 	return filestore.Capabilities{
-		IfAbsent: f.ifAbsent, IfMatch: f.ifMatch, Copy: d.canCopy.Load(), Append: d.canCopyParts.Load(),
-		FlatKeys: f.flat, HidesKeys: f.hidesBelow, LiteralBackslash: f.literalBackslash,
-		Checksum: f.checksum, MaxObject: min(int64(d.cfg.maxParts)*d.cfg.PartSize, 5<<40),
-		SignedURL: true, Headers: true, ReadOnly: d.cfg.ReadOnly, RetainsProbes: d.retains.Load(),
+		IfAbsent:         f.ifAbsent,
+		IfMatch:          f.ifMatch,
+		Copy:             d.canCopy.Load(),
+		Append:           d.canCopyParts.Load(),
+		FlatKeys:         f.flat,
+		HidesKeys:        f.hidesBelow,
+		LiteralBackslash: f.literalBackslash,
+		Checksum:         f.checksum,
+		MaxObject:        min(int64(d.cfg.maxParts)*d.cfg.PartSize, 5<<40),
+		SignedURL:        true,
+		Headers:          true,
+		ReadOnly:         d.cfg.ReadOnly,
+		RetainsProbes:    d.retains.Load(),
 	}
 }
 

@@ -130,8 +130,11 @@ func (d *driver) linkClient(ctx context.Context) (*minio.Client, error) {
 	}
 	u, _ := d.cfg.publicURL()
 	return minio.New(u.Host, &minio.Options{
-		Creds: d.creds, Secure: u.Scheme == "https", Region: region, BucketLookup: d.cfg.lookup(),
-		Transport: http.DefaultTransport,
+		Creds:        d.creds,
+		Secure:       u.Scheme == "https",
+		Region:       region,
+		BucketLookup: d.cfg.lookup(),
+		Transport:    http.DefaultTransport,
 	})
 }
 

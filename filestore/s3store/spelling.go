@@ -83,7 +83,8 @@ func (d *driver) checkOwner(key string, i minio.ObjectInfo) error {
 
 // isFromEarlierRelease reports whether i was written by a release that recorded no spelling.
 func isFromEarlierRelease(i minio.ObjectInfo) bool {
-	put, sum := i.Metadata.Get("X-Amz-Meta-"+metaPut), i.Metadata.Get("X-Amz-Meta-"+metaSHA256)
+	put := i.Metadata.Get("X-Amz-Meta-" + metaPut)
+	sum := i.Metadata.Get("X-Amz-Meta-" + metaSHA256)
 	return (put != "" || sum != "") && !strings.Contains(put, ":")
 }
 

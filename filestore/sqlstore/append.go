@@ -62,7 +62,8 @@ func (d *driver) freePredecessor(ctx context.Context, old *predecessor, successo
 	}
 
 	// A failover can undo the append at any time, so each write checks the one before it.
-	version, link := []byte(old.Version), []byte(linkPrefix+successor)
+	version := []byte(old.Version)
+	link := []byte(linkPrefix + successor)
 	linked, err := d.db.exec(ctx, `UPDATE nines_file_versions SET name=?,expires_us={now}+?
 		WHERE version=? AND EXISTS (SELECT 1 FROM nines_files f WHERE f.name=? AND f.version=?)`,
 		link, leaseTime.Microseconds(), version, []byte(old.Key), []byte(successor))

@@ -100,7 +100,8 @@ func (db database) exec(ctx context.Context, query string, args ...any) (bool, e
 // shortenBusyTimeout leaves the waiting to Retry. A write that waits inside SQLite keeps its
 // connection, and without WAL locks out readers, although the lock's owner may be reading a file.
 func shortenBusyTimeout(ctx context.Context, conn *sql.Conn) (restore func()) {
-	ctx, millis := context.WithoutCancel(ctx), "0"
+	ctx = context.WithoutCancel(ctx)
+	millis := "0"
 	if conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&millis) != nil || millis == "0" {
 		return func() {}
 	}

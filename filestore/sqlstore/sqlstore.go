@@ -163,8 +163,13 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 
 func (d *driver) Capabilities() filestore.Capabilities {
 	return filestore.Capabilities{
-		IfAbsent: true, IfMatch: true, FlatKeys: true, LiteralBackslash: true, Headers: true,
-		Checksum: "none", SignedURL: d.signer != nil,
+		IfAbsent:         true,
+		IfMatch:          true,
+		FlatKeys:         true,
+		LiteralBackslash: true,
+		Headers:          true,
+		Checksum:         "none",
+		SignedURL:        d.signer != nil,
 	}
 }
 

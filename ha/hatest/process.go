@@ -81,18 +81,23 @@ func (p *process) serve(handler http.Handler) {
 	if handler == nil { // the server below only answers the probes
 		serving.Of(p.app.Node()).InferWorker()
 	}
-	cfg := nines.Config{Listener: p.listener, DrainDelay: -1, Server: &http.Server{
-		Handler:     cmp.Or(handler, http.NotFoundHandler()),
-		BaseContext: func(net.Listener) context.Context { return p.alive },
-		ConnState: func(conn net.Conn, state http.ConnState) {
-			if state == http.StateHijacked {
-				context.AfterFunc(sockets, func() { conn.Close() })
-			}
+	cfg := nines.Config{
+		Listener:   p.listener,
+		DrainDelay: -1,
+		Server: &http.Server{
+			Handler:     cmp.Or(handler, http.NotFoundHandler()),
+			BaseContext: func(net.Listener) context.Context { return p.alive },
+			ConnState: func(conn net.Conn, state http.ConnState) {
+				if state == http.StateHijacked {
+					context.AfterFunc(sockets, func() { conn.Close() })
+				}
+			},
 		},
-	}}
+	}
 	running, shutDown := context.WithCancel(p.alive)
 	ended, end := context.WithCancel(context.Background())
-	p.shutDown, p.ended = shutDown, ended
+	p.shutDown = shutDown
+	p.ended = ended
 	go func() { defer end(); p.err = p.app.Run(runContext{running, p.alive}, cfg) }()
 }
 
@@ -128,11 +133,15 @@ func (p *process) options(given *ha.Options, log io.Writer) *ha.Options {
 	o.Logger = cmp.Or(o.Logger, warnings).With("process", p.name)
 	change := o.Cluster
 	o.Cluster = func(c *cluster.Config) {
-		c.NodeName, c.Profile = p.name, cluster.Local
+		c.NodeName = p.name
+		c.Profile = cluster.Local
 		if change != nil {
 			change(c)
 		}
-		c.BindAddr, c.AdvertiseAddr, c.OverrideHostname, c.SQLLinks = "127.0.0.1:0", "", "", nil
+		c.BindAddr = "127.0.0.1:0"
+		c.AdvertiseAddr = ""
+		c.OverrideHostname = ""
+		c.SQLLinks = nil
 		p.single = c.Single
 	}
 	return &o
@@ -142,7 +151,8 @@ func (p *process) checkReady(ctx context.Context) error {
 	if p.app.Node().Alive() == nil { // before Run, App.Health would remove the routes of the probes
 		return fmt.Errorf("%s has not started", p.name)
 	}
-	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "http://localhost/readyz", nil)
+	w := httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/readyz", nil)
 	r.RemoteAddr = "127.0.0.1:1"
 	p.app.Health().ServeHTTP(w, r)
 	if w.Code != http.StatusOK {

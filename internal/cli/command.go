@@ -68,7 +68,7 @@ func (p *Program) dispatch(ctx context.Context, called string, c Command, args [
 	}
 	wantsHelp := slices.Contains([]string{"help", "-h", "-help", "--help"}, word)
 	switch {
-	case c.Run != nil && (len(c.Sub) == 0 || word == "" || strings.HasPrefix(word, "-") && !wantsHelp):
+	case c.Run != nil && (len(c.Sub) == 0 || word == "" || (strings.HasPrefix(word, "-") && !wantsHelp)):
 		return c.Run(ctx, args, p.terminal(os.Stdout))
 	case wantsHelp:
 		p.usage(os.Stdout, called, c)
@@ -147,7 +147,8 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 		}
 		rest, args = append(rest, args[0]), args[1:]
 	}
-	least, most := 0, len(takes)
+	least := 0
+	most := len(takes)
 	for _, t := range takes {
 		if !strings.HasPrefix(t, "[") {
 			least++

@@ -41,7 +41,7 @@ func (p *Program) label(doc console.Status, n console.NodeStatus) string {
 	}
 	for _, other := range doc.Nodes {
 		switch {
-		case other.ID == n.ID || other.Name != n.Name || other.State == "left" && !isDown(n):
+		case other.ID == n.ID || other.Name != n.Name || (other.State == "left" && !isDown(n)):
 		case n.Addr == "" || nameWithPort(other) == nameWithPort(n):
 			return nameWithID(n)
 		default:

@@ -98,7 +98,8 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 		p.Complain(err)
 		return ExitUnreachable
 	}
-	alive, note := 0, ""
+	alive := 0
+	note := ""
 	for _, n := range doc.Nodes {
 		if n.Worker {
 			note = " (workers do not count)"
@@ -273,7 +274,9 @@ func (p *Program) report(ctx context.Context, args []string, out io.Writer, name
 			t := cardReport{Node: n.Name, ID: n.ID, State: n.State, Level: n.Level, Error: n.Error}
 			for _, c := range n.Cards {
 				if c.Name == card {
-					t.Level, t.Error, t.Stats = c.Level, c.Error, c.Stats
+					t.Level = c.Level
+					t.Error = c.Error
+					t.Stats = c.Stats
 				}
 			}
 			list = append(list, t)

@@ -93,7 +93,7 @@ func (t *Target) Request(ctx context.Context, route string, body, v any) ([]byte
 			return nil, err
 		}
 		err = json.Unmarshal(text, v)
-		if doc, ok := v.(*console.Status); !t.program.Legacy && (err != nil || ok && doc.Schema == 0) {
+		if doc, ok := v.(*console.Status); !t.program.Legacy && (err != nil || (ok && doc.Schema == 0)) {
 			return nil, errors.New("the response is not from a console")
 		}
 		return text, err
@@ -112,15 +112,19 @@ func (p *Program) Failed(err error) int {
 // Button returns a command below group that runs an action of the console. takes names its
 // argument, as for Parse, or is empty.
 func (p *Program) Button(group, name, summary, card, action, takes string) Command {
-	return Command{Name: name, Summary: summary, Run: func(ctx context.Context, args []string, out io.Writer) int {
-		flags := flag.NewFlagSet(group+" "+name, flag.ContinueOnError)
-		c := p.NewActionTarget(flags)
-		rest, code, ok := p.Parse(flags, args, strings.Fields(takes)...)
-		if !ok {
-			return code
-		}
-		return c.Act(ctx, out, console.ActionRequest{Card: card, Action: action, Arg: append(rest, "")[0]})
-	}}
+	return Command{
+		Name:    name,
+		Summary: summary,
+		Run: func(ctx context.Context, args []string, out io.Writer) int {
+			flags := flag.NewFlagSet(group+" "+name, flag.ContinueOnError)
+			c := p.NewActionTarget(flags)
+			rest, code, ok := p.Parse(flags, args, strings.Fields(takes)...)
+			if !ok {
+				return code
+			}
+			return c.Act(ctx, out, console.ActionRequest{Card: card, Action: action, Arg: append(rest, "")[0]})
+		},
+	}
 }
 
 // Act runs an action and prints its results. action.Node may be a name or an ID.
@@ -151,7 +155,8 @@ func (p *Program) findNode(doc console.Status, node string) (string, error) {
 		if isCalled(n, node) {
 			id = cmp.Or(id, n.ID)
 			if n.State == "alive" {
-				id, alive = n.ID, append(alive, n.ID)
+				id = n.ID
+				alive = append(alive, n.ID)
 			}
 		}
 	}
@@ -174,7 +179,8 @@ func (p *Program) suggest(name string, names []string) string {
 
 // printResults prints each server's result of an action and returns the exit status.
 func (t *Target) printResults(out io.Writer, doc console.Status, results map[string]string) int {
-	code, names := ExitDone, t.program.labels(doc)
+	code := ExitDone
+	names := t.program.labels(doc)
 	byName := func(a, b string) int { return strings.Compare(names[a]+a, names[b]+b) }
 	for _, id := range slices.SortedFunc(maps.Keys(results), byName) {
 		if results[id] != "" {

@@ -41,7 +41,8 @@ type goal struct {
 // that its argument names, which a later call takes as -replaced.
 func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("wait", flag.ContinueOnError)
-	target, g := p.NewActionTarget(flags), goal{program: p}
+	target := p.NewActionTarget(flags)
+	g := goal{program: p}
 	flags.IntVar(&g.webNodes, "expect", 0, "wait until `N` web nodes are ready (required)")
 	flags.Func("replaced", "wait until the process with this `ID` has ended", func(text string) error {
 		id, err := uuid.Parse(text)

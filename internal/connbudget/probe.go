@@ -271,7 +271,7 @@ func (b *budget) expire() {
 		limit := shortPark
 		laneCanProbe := p.conn.inLane && b.kept > 0
 		costly := !spared[p.reservation] || laneCanProbe
-		if p.running || costly && !p.task.hasOwnLocked() {
+		if p.running || (costly && !p.task.hasOwnLocked()) {
 			limit = longPark
 			spared[p.reservation] = true
 		}

@@ -127,13 +127,15 @@ func (p *parsed) hideRest() {
 	if !strings.HasSuffix(p.name, mask) {
 		p.add(mask)
 	}
-	p.done, p.ambiguous = true, true
+	p.done = true
+	p.ambiguous = true
 }
 
 // address reads [user[:password]@]address[?query]. valid matches a well-formed address.
 func (p *parsed) address(s string, valid *regexp.Regexp) {
 	isURL := valid == urlAddress
-	at, colon := strings.LastIndexByte(s, '@'), strings.IndexByte(s, ':')
+	at := strings.LastIndexByte(s, '@')
+	colon := strings.IndexByte(s, ':')
 	if m := urlWithQuery.FindStringSubmatch(s); isURL && m != nil {
 		if key := m[len(m)-1]; public(key) || key == "password" {
 			at = strings.LastIndexByte(m[1], '@') // any later one belongs to an option
@@ -150,7 +152,7 @@ func (p *parsed) address(s string, valid *regexp.Regexp) {
 		decoded, err := url.PathUnescape(password)
 		p.show(s[:colon+1])
 		p.hide(password, decoded)
-		if !valid.MatchString(s[at+1:]) || isURL && (err != nil || strings.ContainsAny(s[:at], "/?#@")) {
+		if !valid.MatchString(s[at+1:]) || (isURL && (err != nil || strings.ContainsAny(s[:at], "/?#@"))) {
 			p.ambiguous = true
 		}
 		p.pathAndQuery(s[at:])
@@ -168,10 +170,11 @@ func (p *parsed) pathAndQuery(s string) {
 	if !found {
 		return
 	}
-	separator, afterSecret := "?", false
+	separator := "?"
+	afterSecret := false
 	for option := range strings.SplitSeq(query, "&") {
 		key, value, _ := strings.Cut(option, "=")
-		if option != "" && !queryKey.MatchString(option) || afterSecret && continuesSecret(key, value) {
+		if (option != "" && !queryKey.MatchString(option)) || (afterSecret && continuesSecret(key, value)) {
 			p.hideRest()
 		}
 		p.add(separator + queryKey.FindString(option))
@@ -224,7 +227,7 @@ func (p *parsed) value(key, written, decoded string) (secret bool) {
 	case flag.MatchString(written) && !strings.EqualFold(key, "password"):
 		p.add(written) // as in allowNativePasswords=true
 	case secretKey.MatchString(key) && !public(key),
-		key == "_pragma" && (decoded == "" || secretKey.MatchString(pragma) && !strings.HasPrefix(pragma, "foreign_keys")):
+		key == "_pragma" && (decoded == "" || (secretKey.MatchString(pragma) && !strings.HasPrefix(pragma, "foreign_keys"))):
 		p.hide(written, decoded)
 		return true
 	case login.MatchString(written): // a whole DSN in the place of a value

@@ -44,7 +44,7 @@ var remedies = map[dialect.Dialect]string{
 // Explain describes a failure to connect to dsn. It uses the driver's text only if the driver has
 // parsed dsn and cannot have taken a part of a secret for the host, user, database or an option.
 func Explain(d dialect.Dialect, dsn string, err error) string {
-	if u, ok := errors.AsType[*url.Error](err); ok && u.Op == "parse" ||
+	if u, ok := errors.AsType[*url.Error](err); (ok && u.Op == "parse") ||
 		strings.Contains(err.Error(), "cannot parse `") /* pgx */ {
 		return Unparsable(d, err)
 	}

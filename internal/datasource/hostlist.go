@@ -50,7 +50,8 @@ func (l *HostList) parseURL() {
 	}
 	start += strings.LastIndexByte(address[start:end], '@') + 1
 	l.prefix, l.hosts, l.path = address[:start], strings.Split(address[start:end], ","), address[end:]
-	l.query, l.options = strings.FieldsFunc(query, func(r rune) bool { return r == '&' }), map[string]string{}
+	l.query = strings.FieldsFunc(query, func(r rune) bool { return r == '&' })
+	l.options = map[string]string{}
 	for _, option := range slices.Backward(l.query) {
 		key, value, _ := strings.Cut(option, "=")
 		l.options[key], _ = url.QueryUnescape(value)

@@ -34,13 +34,13 @@ func Mismatch(d dialect.Dialect, dsn string) string {
 	postgres := isURL && (scheme == "postgres" || scheme == "postgresql")
 	// A password can contain the syntax of any other form, so the start of the text decides.
 	pairs := firstPair.MatchString(dsn)
-	mysql := !pairs && !postgres && mysqlNetwork.MatchString(dsn) || isURL && scheme == "mysql"
+	mysql := (!pairs && !postgres && mysqlNetwork.MatchString(dsn)) || (isURL && scheme == "mysql")
 	switch d {
 	case dialect.Postgres:
 		switch {
 		case mysql:
 			return "is for MySQL: use host=… user=… dbname=…, or postgres://…, or DriverName mysql"
-		case strings.HasPrefix(dsn, "file:") || !pairs && !postgres && strings.Contains(dsn, ":memory:"):
+		case strings.HasPrefix(dsn, "file:") || (!pairs && !postgres && strings.Contains(dsn, ":memory:")):
 			return "is for SQLite: use host=… user=… dbname=…, or postgres://…, or DriverName sqlite"
 		case isURL && !postgres:
 			return "has a scheme other than postgres://: correct it"
@@ -94,7 +94,8 @@ func withoutHosts(dsn string) string {
 // data source compare equal. It returns dsn itself, with any password, if that does not name
 // exactly one server.
 func Endpoint(d dialect.Dialect, dsn string) string {
-	database, port := "", "5432"
+	database := ""
+	port := "5432"
 	switch {
 	case d == dialect.MySQL:
 		port = "3306"
@@ -119,7 +120,8 @@ func Endpoint(d dialect.Dialect, dsn string) string {
 	}
 	host, p, err := net.SplitHostPort(hosts[0])
 	if err != nil {
-		host, p = hosts[0], port
+		host = hosts[0]
+		p = port
 	}
 	return strings.ToLower(host) + " " + p + " " + database
 }
@@ -197,7 +199,8 @@ func keyValues(dsn string) map[string]string {
 		}
 		after = strings.TrimLeft(after, space)
 		var b strings.Builder
-		i, quoted := 0, strings.HasPrefix(after, "'")
+		i := 0
+		quoted := strings.HasPrefix(after, "'")
 		if quoted {
 			i = 1
 		}

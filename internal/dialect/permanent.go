@@ -80,7 +80,7 @@ func (d Dialect) refusesLogin(err error) bool {
 		return true
 	}
 	code, _ := d.Code(err)
-	return d == MySQL && slices.Contains(loginMySQL, code) || strings.Contains(err.Error(), "authentication failed")
+	return (d == MySQL && slices.Contains(loginMySQL, code)) || strings.Contains(err.Error(), "authentication failed")
 }
 
 // rotationTime is how long a login that has worked may be refused while its password is replaced.
@@ -97,7 +97,8 @@ type Streak struct {
 // error in a row. If the loop was already waiting, a refused login must also last for ten seconds.
 func (s *Streak) Hopeless(d Dialect, err error) bool {
 	if !d.Permanent(err) {
-		s.n, s.waited = 0, true
+		s.n = 0
+		s.waited = true
 		return false
 	}
 	if s.n++; s.n == 1 {

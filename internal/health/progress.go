@@ -41,7 +41,8 @@ func (p *Progress) Begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.idleLocked() {
-		p.since, p.err = time.Now(), nil
+		p.since = time.Now()
+		p.err = nil
 	}
 	p.inFlight++
 }
@@ -53,9 +54,11 @@ func (p *Progress) End(err error) {
 	p.inFlight--
 	switch {
 	case err == nil:
-		p.since, p.err = time.Now(), nil
+		p.since = time.Now()
+		p.err = nil
 	case !errors.Is(err, context.Canceled):
-		p.failedAt, p.err = time.Now(), err
+		p.failedAt = time.Now()
+		p.err = err
 	}
 }
 

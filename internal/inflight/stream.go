@@ -41,7 +41,7 @@ func (c Classifier) Kinds(header http.Header) (written, flushed Kind) {
 	case header.Get("Content-Length") != "" || header.Get("Content-Disposition") != "":
 	case events && c.get:
 		return EventStream, EventStream
-	case events || c.mayCut && mayStream(mediaType):
+	case events || (c.mayCut && mayStream(mediaType)):
 		return Ordinary, OpenEnded
 	}
 	return Ordinary, Ordinary

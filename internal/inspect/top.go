@@ -23,7 +23,8 @@ func (t *Top[T]) Add(v T) {
 		return
 	}
 	if t.kept = append(t.kept, v); len(t.kept) == 2*t.N {
-		t.kept, t.sorted = t.Values(), true
+		t.kept = t.Values()
+		t.sorted = true
 	}
 }
 

@@ -88,7 +88,7 @@ func formIsConsumed(r *http.Request) bool {
 	}
 
 	hasFiles := r.MultipartForm != nil && len(r.MultipartForm.File) > 0
-	if r.Body == nil || len(r.PostForm) == 0 && !hasFiles {
+	if r.Body == nil || (len(r.PostForm) == 0 && !hasFiles) {
 		return false
 	}
 	rest := bufio.NewReader(r.Body)
@@ -108,13 +108,15 @@ func withEncodedForm(r *http.Request) *http.Request {
 	r.TransferEncoding = nil
 	if form == nil {
 		text := r.PostForm.Encode()
-		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(text)), int64(len(text))
+		r.Body = io.NopCloser(strings.NewReader(text))
+		r.ContentLength = int64(len(text))
 		return r
 	}
 	body, pipe := io.Pipe()
 	parts := multipart.NewWriter(pipe)
 	r.Header.Set("Content-Type", parts.FormDataContentType())
-	r.Body, r.ContentLength = body, -1
+	r.Body = body
+	r.ContentLength = -1
 	go func() { pipe.CloseWithError(writeForm(parts, form)) }()
 	return r
 }

@@ -79,8 +79,14 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	}
 	if s := r.TLS; s != nil {
 		t := originTLS{
-			Version: s.Version, Cipher: s.CipherSuite, Curve: uint16(s.CurveID), Resumed: s.DidResume, ECH: s.ECHAccepted,
-			Protocol: s.NegotiatedProtocol, Server: []byte(s.ServerName), Peer: rawCertificates(s.PeerCertificates),
+			Version:  s.Version,
+			Cipher:   s.CipherSuite,
+			Curve:    uint16(s.CurveID),
+			Resumed:  s.DidResume,
+			ECH:      s.ECHAccepted,
+			Protocol: s.NegotiatedProtocol,
+			Server:   []byte(s.ServerName),
+			Peer:     rawCertificates(s.PeerCertificates),
 		}
 		for _, chain := range s.VerifiedChains {
 			t.Chains = append(t.Chains, rawCertificates(chain))
@@ -124,18 +130,25 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 	r = r.WithContext(ctx)
 	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
 	r.URL = &url.URL{
-		Scheme: v.Get("scheme"), Host: v.Get("urlhost"), Path: v.Get("path"), RawPath: v.Get("rawpath"),
-		RawQuery: v.Get("query"), ForceQuery: v.Has("forcequery"),
+		Scheme:     v.Get("scheme"),
+		Host:       v.Get("urlhost"),
+		Path:       v.Get("path"),
+		RawPath:    v.Get("rawpath"),
+		RawQuery:   v.Get("query"),
+		ForceQuery: v.Has("forcequery"),
 	}
 	r.Pattern = v.Get("pattern")
 	for _, name := range wildcards(r.Pattern) {
 		r.SetPathValue(name, v.Get("value."+name))
 	}
 	if major, minor, ok := http.ParseHTTPVersion(v.Get("proto")); ok {
-		r.Proto, r.ProtoMajor, r.ProtoMinor = v.Get("proto"), major, minor
+		r.Proto = v.Get("proto")
+		r.ProtoMajor = major
+		r.ProtoMinor = minor
 	}
 	if length, err := strconv.ParseInt(v.Get("length"), 10, 64); err == nil && r.ContentLength < 0 {
-		r.ContentLength, r.TransferEncoding = length, nil
+		r.ContentLength = length
+		r.TransferEncoding = nil
 		r.Header.Set("Content-Length", v.Get("length"))
 	}
 	delete(r.Header, originHeader)
@@ -162,8 +175,14 @@ func parseTLS(encoded string) (*tls.ConnectionState, error) {
 		return nil, err
 	}
 	s := &tls.ConnectionState{
-		HandshakeComplete: true, Version: t.Version, CipherSuite: t.Cipher, CurveID: tls.CurveID(t.Curve),
-		DidResume: t.Resumed, ECHAccepted: t.ECH, NegotiatedProtocol: t.Protocol, ServerName: string(t.Server),
+		HandshakeComplete:  true,
+		Version:            t.Version,
+		CipherSuite:        t.Cipher,
+		CurveID:            tls.CurveID(t.Curve),
+		DidResume:          t.Resumed,
+		ECHAccepted:        t.ECH,
+		NegotiatedProtocol: t.Protocol,
+		ServerName:         string(t.Server),
 	}
 	for _, raw := range t.Chains {
 		chain, err := parseCertificates(raw)

@@ -73,8 +73,10 @@ func NewServer(
 		changes.finish()
 	}
 	server := &http.Server{
-		Handler: http.HandlerFunc(handler), MaxHeaderBytes: maxHeader, DisableGeneralOptionsHandler: true,
-		ErrorLog: slog.NewLogLogger(log.Logger.Handler(), slog.LevelError),
+		Handler:                      http.HandlerFunc(handler),
+		MaxHeaderBytes:               maxHeader,
+		DisableGeneralOptionsHandler: true,
+		ErrorLog:                     slog.NewLogLogger(log.Logger.Handler(), slog.LevelError),
 	}
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		return context.WithValue(ctx, connKey{}, c)

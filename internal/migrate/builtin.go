@@ -40,7 +40,8 @@ func (m *migrator) inspect(ctx context.Context, p *plan) error {
 		return err
 	}
 	var want []object
-	applied, started := 0, false
+	applied := 0
+	started := false
 	for i, f := range p.run {
 		visible := false
 		for _, s := range f.statements {

@@ -114,7 +114,8 @@ func (s *statement) creates() (objects []object) {
 		if !strings.HasPrefix(s.Outline[from:], "( ") {
 			return objects
 		}
-		from, prefix = from+len("( "), ""
+		from = from + len("( ")
+		prefix = ""
 	}
 	for _, at := range clauses(s.Outline, from) {
 		if !strings.HasPrefix(s.Outline[at:], prefix) {

@@ -53,7 +53,8 @@ func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
 			}
 			f.text = string(text)
 		case otherMigration.MatchString(f.name) && !strings.HasSuffix(f.name, "_test.go"):
-			f.notSQL, f.text = true, f.name // the text gives Baseline a row to record
+			f.notSQL = true
+			f.text = f.name // the text gives Baseline a row to record
 		default:
 			continue
 		}
@@ -108,21 +109,24 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		if utf8.RuneCountInString(f.name) > maxFileName && syntax.Dialect != dialect.SQLite {
 			err = fmt.Errorf("the name has more than %d characters: shorten it", maxFileName)
 		}
-		f.tool, f.markedUp, f.refusal = parsed.Tool, parsed.MarkedUp, err
+		f.tool = parsed.Tool
+		f.markedUp = parsed.MarkedUp
+		f.refusal = err
 		f.setStatements(parsed.Statements)
 		tool = cmp.Or(tool, f.tool)
 	}
 	goose := slices.ContainsFunc(files, func(f *file) bool { return f.tool == script.Goose })
 	for _, f := range files {
 		if path.Ext(f.name) == ".go" && !goose {
-			f.refusal, f.chunks = nil, nil
+			f.refusal = nil
+			f.chunks = nil
 		}
 		if tool != "" && f.tool == "" && f.version == "" && !f.rollback && !f.markedUp {
 			f.refusal = fmt.Errorf("the name has no version, so it is no migration to %s: "+
 				`move the file away, or start it with "-- nines:up" to run it`, tool)
 		}
 	}
-	if tool != "" && tool != script.Dbmate || !sortsByName(files) {
+	if (tool != "" && tool != script.Dbmate) || !sortsByName(files) {
 		slices.SortStableFunc(files, func(a, b *file) int { return compareVersions(a.version, b.version) })
 	}
 }
@@ -137,12 +141,12 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 	}
 	var deletes, drops bool
 	for _, s := range parsed.Statements {
-		deletes = deletes || last && destructive.MatchString(s.Outline)
+		deletes = deletes || (last && destructive.MatchString(s.Outline))
 		drops = drops || strings.HasPrefix(s.Outline, "DROP ")
 	}
 	number := numbering.FindString(stem)
-	doubtful := f.version == "" || drops && (last || strings.Count(f.name, ".") > 1) ||
-		deletes && !strings.HasSuffix(f.name, "down.sql")
+	doubtful := f.version == "" || (drops && (last || strings.Count(f.name, ".") > 1)) ||
+		(deletes && !strings.HasSuffix(f.name, "down.sql"))
 	words := func(f *file) int { return len(nameWord.FindAllString(f.name, -1)) }
 	for _, other := range files {
 		if otherStem, otherCount, _ := splitName(other.name); otherCount < count {
@@ -151,8 +155,8 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 				return true, nil
 			}
 			doubtful = doubtful || strings.HasPrefix(otherStem, number) ||
-				drops && other.version == f.version ||
-				deletes && strings.Contains(otherStem, stem[len(number):])
+				(drops && other.version == f.version) ||
+				(deletes && strings.Contains(otherStem, stem[len(number):]))
 		}
 	}
 	if doubtful && len(parsed.Statements) > 0 {
@@ -179,7 +183,8 @@ func splitName(name string) (stem string, count int, last bool) {
 // sortsByName reports whether the names may rely on being sorted as text, like 001-a, 0015-b, 002-c
 // or dates of which only some include a time.
 func sortsByName(files []*file) bool {
-	shortest, padded := maxFileName, 0
+	shortest := maxFileName
+	padded := 0
 	for _, f := range files {
 		if f.rollback || f.notSQL {
 			continue

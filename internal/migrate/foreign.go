@@ -44,7 +44,7 @@ func (l foreignLedger) covers(entry string, f *file) bool {
 		return path.Base(entry) == f.name
 	}
 	order := compareVersions(f.version, entry)
-	return order == 0 || order < 0 && l.latestOnly
+	return order == 0 || (order < 0 && l.latestOnly)
 }
 
 // checkForeign refuses to run files that another tool seems to have applied. It does not skip them

@@ -72,7 +72,9 @@ var ledgerSettings = map[dialect.Dialect][]string{
 
 func (m *migrator) readSettings(ctx context.Context) ([]string, error) {
 	names := ledgerSettings[m.dialect]
-	values, columns, dest := make([]string, len(names)), []string{}, []any{}
+	values := make([]string, len(names))
+	columns := []string{}
+	dest := []any{}
 	for i, name := range names {
 		column := `pg_catalog.current_setting('` + name + `')`
 		if m.dialect == dialect.MySQL && name == "role" {

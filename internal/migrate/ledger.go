@@ -71,7 +71,7 @@ func (m *migrator) readLedger(ctx context.Context) error {
 			clear(f.recorded)
 		}
 	}
-	m.hasLedger = m.known || found.Valid && found == current
+	m.hasLedger = m.known || (found.Valid && found == current)
 	if !m.hasLedger && current.Valid {
 		m.ledger = m.quote(current.String) + ".nines_migrations"
 	}

@@ -26,7 +26,8 @@ func (p *progress) report(log *slog.Logger, name string) (stop func()) {
 	if log == nil {
 		return func() {}
 	}
-	began, done := time.Now(), make(chan struct{})
+	began := time.Now()
+	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for wait := firstReport; ; wait = reportInterval {

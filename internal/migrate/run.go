@@ -14,7 +14,7 @@ func (m *migrator) runFile(ctx context.Context, f *file) error {
 	// release would repeat the first half of a chunk.
 	joined := func(previous, s *statement) bool {
 		return s.Joined ||
-			previous.last == s.first && !previous.Outside && !s.Outside && m.dialect != dialect.MySQL
+			(previous.last == s.first && !previous.Outside && !s.Outside && m.dialect != dialect.MySQL)
 	}
 	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
 	// Callers take turns between transactions, unless the next one could not rebuild the session.
@@ -140,7 +140,7 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 func (m *migrator) send(ctx context.Context, f *file, statements []*statement) error {
 	slow := false
 	for _, s := range statements {
-		if s.Control || f.done(s) && !f.state.Local(s.index()) || !f.state.Send(s.index()) {
+		if s.Control || (f.done(s) && !f.state.Local(s.index())) || !f.state.Send(s.index()) {
 			continue
 		}
 		m.progress.at(f, s)

@@ -145,7 +145,9 @@ func (s *session) leave(ctx context.Context) {
 // connection too if a transaction is open.
 func (s *session) discard() {
 	_ = s.conn.Raw(func(any) error { return driver.ErrBadConn })
-	s.chains, s.chained, s.carried = false, false, ""
+	s.chains = false
+	s.chained = false
+	s.carried = ""
 }
 
 var errBusy = errors.New("another process is migrating")
@@ -158,7 +160,7 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 	for n := 0; ; n++ {
 		err := fn()
 		delay := backoff.Delay(n, time.Millisecond, 100*time.Millisecond)
-		if s.yields && (dialect.Is(err, dialect.LockTimeout) || s.dialect == dialect.Postgres && dialect.Is(err, dialect.Deadlock)) {
+		if s.yields && (dialect.Is(err, dialect.LockTimeout) || (s.dialect == dialect.Postgres && dialect.Is(err, dialect.Deadlock))) {
 			delay = backoff.Delay(yielded, time.Second, 20*time.Second) // each try stalls the table
 			yielded++
 		} else if !s.dialect.Busy(err) && !errors.Is(err, errBusy) {
@@ -209,11 +211,13 @@ func (s *session) locked(ctx context.Context, fn func() error) error {
 		err := s.begin(ctx)
 		// Callers that wait must not use up a pooler's server connections. A chain therefore starts
 		// only with the lock, and takes it again at once so that no other chain starts.
-		s.chained = s.chained || s.chains && err == nil
-		commit, rollback := `COMMIT`, `ROLLBACK`
+		s.chained = s.chained || (s.chains && err == nil)
+		commit := `COMMIT`
+		rollback := `ROLLBACK`
 		if s.chained { // a COMMIT that fails on a deferred constraint would leave no transaction open
 			next := beginPostgres + `; ` + s.advisoryLock() + `; ` + idleTimeout
-			commit, rollback = `SET CONSTRAINTS ALL IMMEDIATE; COMMIT; `+next, `ROLLBACK; `+next
+			commit = `SET CONSTRAINTS ALL IMMEDIATE; COMMIT; ` + next
+			rollback = `ROLLBACK; ` + next
 		}
 		if err == nil {
 			err = fn()

@@ -14,5 +14,5 @@ const Remedy = "as the database's owner, call ha.App.Migrate or apply the SQL of
 // not create or use it.
 func Unusable(err error) bool {
 	return dialect.Is(err, dialect.Denied|dialect.NoTable) || dialect.HasState(err, noSchema) ||
-		err != nil && strings.Contains(err.Error(), "no such table")
+		(err != nil && strings.Contains(err.Error(), "no such table"))
 }

@@ -9,10 +9,12 @@ import (
 // Name returns the element of names with the smallest edit distance from given, ignoring case. It
 // returns "" if at least half of the letters would have to change.
 func Name(given string, names []string) string {
-	best, distance := "", len(given)/2+1
+	best := ""
+	distance := len(given)/2 + 1
 	for _, n := range names {
 		if d := edits(strings.ToLower(given), strings.ToLower(n)); d < distance {
-			best, distance = n, d
+			best = n
+			distance = d
 		}
 	}
 	return best

@@ -81,7 +81,8 @@ func (c *Conn) attemptRead(fd uintptr) bool {
 		case syscall.EAGAIN:
 			return false
 		default:
-			op.n, op.err = max(n, 0), err
+			op.n = max(n, 0)
+			op.err = err
 			return true
 		}
 	}
@@ -178,7 +179,9 @@ func (c *Conn) flushLocked() error {
 
 // run performs an operation on b, and returns its error in the form of package net.
 func (c *Conn) run(name string, op *operation, b []byte, poll func(func(uintptr) bool) error) (int, error) {
-	op.b, op.n, op.err = b, 0, nil
+	op.b = b
+	op.n = 0
+	op.err = nil
 	err := poll(op.attempt)
 	op.b = nil
 	if e, ok := err.(*net.OpError); ok {

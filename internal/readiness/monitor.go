@@ -216,7 +216,7 @@ func (m *Monitor) Health() (h serving.Health) {
 			h.Unable = true
 		default:
 			h.Faults, h.Recent = append(h.Faults, c.Name), append(h.Recent, c.Name)
-			h.Refused = h.Refused || s.refused && time.Since(s.since) < restartTime
+			h.Refused = h.Refused || (s.refused && time.Since(s.since) < restartTime)
 			lasting = lasting || time.Since(s.since) >= noticeTime
 		}
 	}

@@ -58,14 +58,15 @@ func (r *runner) state() state {
 func (r *runner) start(ctx context.Context, spacing time.Duration, advisory bool) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.Run == nil || r.latest.effect == Advisory && !advisory {
+	if r.Run == nil || (r.latest.effect == Advisory && !advisory) {
 		return nil
 	}
 	// A run that hangs may never return although the dependency has recovered. Further runs follow
 	// ever more slowly, so that they do not pile up.
 	spacing = max(spacing, time.Duration(r.abandoned)*Timeout)
 	if r.done == nil && time.Since(r.began) >= spacing {
-		r.began, r.done = time.Now(), make(chan struct{})
+		r.began = time.Now()
+		r.done = make(chan struct{})
 		go r.run(context.WithoutCancel(ctx))
 	}
 	return r.done

@@ -53,7 +53,8 @@ func Decide(processes []Process, silent int) Verdict {
 		group := append(make([]candidate, 0, len(all)), all[seed])
 		for i, c := range all {
 			if i != seed && !slices.ContainsFunc(group, c.apartFrom) {
-				group, grouped[i] = append(group, c), true
+				group = append(group, c)
+				grouped[i] = true
 			}
 		}
 		if best == nil || compareGroups(group, best) > 0 {
@@ -63,7 +64,7 @@ func Decide(processes []Process, silent int) Verdict {
 	var v Verdict
 	for _, c := range best {
 		v.Group = append(v.Group, c.ID)
-		if c.fit && (c.Faults == "" || len(best) > silent && !slices.ContainsFunc(processes, c.yieldsToWebNode)) {
+		if c.fit && (c.Faults == "" || (len(best) > silent && !slices.ContainsFunc(processes, c.yieldsToWebNode))) {
 			v.Ready = append(v.Ready, c.ID)
 		}
 	}

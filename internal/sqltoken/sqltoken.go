@@ -49,7 +49,8 @@ var (
 
 // Next returns the kind and the length of the first token of s, which must not be empty.
 func (x Syntax) Next(s string) (Kind, int) {
-	mysql, postgres := x.Dialect == dialect.MySQL, x.Dialect == dialect.Postgres
+	mysql := x.Dialect == dialect.MySQL
+	postgres := x.Dialect == dialect.Postgres
 	n := 1
 	switch c := s[0]; {
 	case c <= ' ':
@@ -81,7 +82,7 @@ func (x Syntax) Next(s string) (Kind, int) {
 }
 
 func inWord(c byte) bool {
-	return 'a' <= c|0x20 && c|0x20 <= 'z' || '0' <= c && c <= '9' || c == '_' || c == '$' || c >= 0x80
+	return ('a' <= c|0x20 && c|0x20 <= 'z') || ('0' <= c && c <= '9') || c == '_' || c == '$' || c >= 0x80
 }
 
 func (x Syntax) quoted(s string, open int, escapes bool) (Kind, int) {
@@ -116,9 +117,11 @@ func (x Syntax) comment(s string) (Kind, int) {
 		case pair == "*/" && depth == 1:
 			return kind, i + 2
 		case pair == "*/":
-			i, depth = i+1, depth-1
+			i = i + 1
+			depth = depth - 1
 		case pair == "/*" && x.Dialect == dialect.Postgres:
-			i, depth = i+1, depth+1
+			i = i + 1
+			depth = depth + 1
 		}
 	}
 	return Unterminated, 2

@@ -205,7 +205,8 @@ func (c *Conn) reserve(want int) (offset uint64, size int, err error) {
 		case c.writeDeadline.passed():
 			return 0, 0, os.ErrDeadlineExceeded
 		case room > 0:
-			offset, size = c.written, min(want, room)
+			offset = c.written
+			size = min(want, room)
 			c.written += uint64(size)
 			return offset, size, nil
 		}
@@ -238,7 +239,8 @@ func (c *Conn) Refuse() { c.closeWith(kindRefuse) }
 
 func (c *Conn) closeWith(kind byte) {
 	c.mu.Lock()
-	c.closed, c.in = true, queue{}
+	c.closed = true
+	c.in = queue{}
 	c.mu.Unlock()
 	if c.end(net.ErrClosed) {
 		c.sendEnd(kind)

@@ -26,11 +26,13 @@ func (q *queue) write(p []byte) {
 func (q *queue) read(p []byte) (total int) {
 	for q.len > 0 && total < len(p) {
 		n := copy(p[total:], q.blocks[0][q.start:min(maxData, q.start+q.len)])
-		total, q.start, q.len = total+n, q.start+n, q.len-n
+		total, q.start = total+n, q.start+n
+		q.len = q.len - n
 		if q.start == maxData || q.len == 0 {
 			blocks.Put(q.blocks[0])
 			q.blocks[0] = nil
-			q.blocks, q.start = q.blocks[1:], 0
+			q.blocks = q.blocks[1:]
+			q.start = 0
 		}
 	}
 	return total

@@ -31,7 +31,9 @@ func New(t testing.TB, db jobs.DB, start time.Time, cfg *jobs.Config) *Sim {
 		c = *cfg
 	}
 	s := &Sim{Clock: NewClock(start), t: t}
-	c.DB, c.Leader, c.Cluster = DB(db, s.Clock), nil, nil
+	c.DB = DB(db, s.Clock)
+	c.Leader = nil
+	c.Cluster = nil
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

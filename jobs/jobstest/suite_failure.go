@@ -14,7 +14,8 @@ import (
 
 func onFailure(t *testing.T, f *fixture) {
 	var reported []string
-	broken, ctx := false, t.Context()
+	broken := false
+	ctx := t.Context()
 	hooked := f.newSim(start, &jobs.Config{OnFailure: func(_ context.Context, job jobs.Info) error {
 		if broken {
 			broken = false
@@ -25,7 +26,8 @@ func onFailure(t *testing.T, f *fixture) {
 	}})
 	hooked.Tick()
 	s := f.sim(nil, &jobs.WorkerOptions{MaxAttempts: 2}) // it has the worker, but no hook
-	failed, discarded := f.enqueue(s, task{Do: "fail"}, nil), f.enqueue(s, task{Do: "discard"}, nil)
+	failed := f.enqueue(s, task{Do: "fail"}, nil)
+	discarded := f.enqueue(s, task{Do: "discard"}, nil)
 	child := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(failed, discarded)})
 	grandchild := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(child)})
 	f.enqueue(s, task{Do: "warn"}, nil)

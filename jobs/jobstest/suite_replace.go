@@ -12,7 +12,8 @@ import (
 )
 
 func uniqueWhileWaiting(t *testing.T, f *fixture) {
-	s, opts := f.newSim(start, nil), &jobs.EnqueueOptions{UniqueKey: "k ", UniqueWhileWaiting: true}
+	s := f.newSim(start, nil)
+	opts := &jobs.EnqueueOptions{UniqueKey: "k ", UniqueWhileWaiting: true}
 	var second int64
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		if job.Args.N == 1 {
@@ -43,7 +44,8 @@ func uniqueWhileWaiting(t *testing.T, f *fixture) {
 func debounce(t *testing.T, f *fixture) {
 	s, ctx := f.sim(nil, &jobs.WorkerOptions{Backoff: time.Hour}), t.Context()
 	for _, opts := range []jobs.EnqueueOptions{{}, {OrderKey: "o"}, {LimitKey: "l"}} {
-		opts.UniqueKey, opts.Debounce = "k", time.Minute
+		opts.UniqueKey = "k"
+		opts.Debounce = time.Minute
 		id := f.enqueue(s, task{N: 1}, &opts)
 		require.Empty(t, s.Advance(50*time.Second))
 		require.Equal(t, id, f.enqueue(s, task{N: 2}, &opts))

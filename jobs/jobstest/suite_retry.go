@@ -71,7 +71,8 @@ func retryKeepsDependencies(t *testing.T, f *fixture) {
 }
 
 func retryKeepsOverlap(t *testing.T, f *fixture) {
-	s, broken := f.newSim(start, nil), true
+	s := f.newSim(start, nil)
+	broken := true
 	require.NoError(t, jobs.AddWorker(s.Runner, func(_ context.Context, job *jobs.Job[task]) error {
 		if broken {
 			return jobs.Discard(errors.New("broken"))

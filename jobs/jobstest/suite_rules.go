@@ -60,7 +60,8 @@ func rateLimit(t *testing.T, f *fixture) {
 func orderKey(t *testing.T, f *fixture) {
 	s := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, "b": 1}},
 		&jobs.WorkerOptions{MaxAttempts: 3, Backoff: time.Minute})
-	key, ctx := &jobs.EnqueueOptions{OrderKey: "ü"}, t.Context()
+	key := &jobs.EnqueueOptions{OrderKey: "ü"}
+	ctx := t.Context()
 	first := f.enqueue(s, task{Do: "twice"}, key)
 	for range 4 {
 		require.NoError(t, s.Runner.Cancel(ctx, f.enqueue(s, task{}, key)))
@@ -144,7 +145,8 @@ func retryPolicy(t *testing.T, f *fixture) {
 }
 
 func deadlineAfterStart(t *testing.T, f *fixture) {
-	s, pieces := f.newSim(start, nil), 0
+	s := f.newSim(start, nil)
+	pieces := 0
 	require.NoError(t, jobs.AddWorker(s.Runner, func(context.Context, *jobs.Job[task]) error {
 		if pieces++; pieces == 1 {
 			return jobs.Snooze(time.Hour)

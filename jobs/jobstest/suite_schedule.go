@@ -126,7 +126,9 @@ func timeZone(t *testing.T, f *fixture) {
 
 func enabled(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
-	on, boom, asked := false, false, 0
+	on := false
+	boom := false
+	asked := 0
 	f.schedule(s, "hourly", jobs.Every(time.Hour), &jobs.ScheduleOptions{Enabled: func(ctx context.Context) bool {
 		asked++
 		if boom {
@@ -218,9 +220,11 @@ func changedRule(t *testing.T, f *fixture) {
 }
 
 func slotsAreUnique(t *testing.T, f *fixture) {
-	schedules, slots := 6, 25
+	schedules := 6
+	slots := 25
 	if os.Getenv("NINES_CHAOS") != "" {
-		schedules, slots = 20, 100
+		schedules = 20
+		slots = 100
 	}
 	var sims []*Sim
 	for range 4 {

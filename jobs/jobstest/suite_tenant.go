@@ -83,7 +83,8 @@ func tenantRate(t *testing.T, f *fixture) {
 
 func setConcurrency(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
-	plain, added := f.enqueue(s, task{}, nil), f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: "new"})
+	plain := f.enqueue(s, task{}, nil)
+	added := f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: "new"})
 	require.NoError(t, errors.Join(s.Runner.SetConcurrency("", 0), s.Runner.SetConcurrency("new", 7)))
 	require.Equal(t, []int64{added}, idsOf(s.Tick()))
 	require.Equal(t, map[string]int64{"new": 7}, s.Runner.Stats().Room)

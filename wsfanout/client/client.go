@@ -152,12 +152,18 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 //	any        → Closed      Close was called, or a hub has refused the client for good
 func (c *Client) run(ctx context.Context) {
 	defer c.end()
-	at, fails, fallback := mathrand.IntN(len(c.cfg.URLs)), 0, false
+	at := mathrand.IntN(len(c.cfg.URLs))
+	fails := 0
+	fallback := false
 	for n := uint64(1); ctx.Err() == nil; n++ {
 		c.reportState(Connecting)
 		s := &session{
-			transport: WebSocket, number: n, base: c.cfg.URLs[at%len(c.cfg.URLs)], pending: map[uint64]*call{},
-			wake: make(chan struct{}, 1), expires: make(chan time.Duration, 1),
+			transport: WebSocket,
+			number:    n,
+			base:      c.cfg.URLs[at%len(c.cfg.URLs)],
+			pending:   map[uint64]*call{},
+			wake:      make(chan struct{}, 1),
+			expires:   make(chan time.Duration, 1),
 		}
 		if c.cfg.Transport == SSE || fallback {
 			s.transport = SSE
@@ -182,7 +188,8 @@ func (c *Client) run(ctx context.Context) {
 		}
 		var lasted time.Duration
 		if s.greeted() {
-			lasted, c.trials = time.Since(s.greetedAt), 0
+			lasted = time.Since(s.greetedAt)
+			c.trials = 0
 			select {
 			case <-c.woken: // The session has handled this call of Wake.
 			default:
@@ -205,7 +212,7 @@ func (c *Client) run(ctx context.Context) {
 		if lasted > stableTime {
 			fails = 0
 		}
-		if delay > 0 || lasted > time.Second && !isFault(err) {
+		if delay > 0 || (lasted > time.Second && !isFault(err)) {
 			fails = 0
 		} else {
 			fails++
@@ -305,9 +312,17 @@ func (c *Client) Cursors() map[string]string {
 func (c *Client) Stats() Stats {
 	n := &c.count
 	return Stats{
-		Connects: n.connects.Load(), Frames: n.frames.Load(), Messages: n.messages.Load(), Filled: n.filled.Load(),
-		Ephemeral: n.ephemeral.Load(), Duplicates: n.duplicates.Load(), Ignored: n.ignored.Load(), Holes: n.holes.Load(),
-		Gaps: n.gaps.Load(), Fresh: n.fresh.Load(), Resumed: n.resumed.Load(),
+		Connects:   n.connects.Load(),
+		Frames:     n.frames.Load(),
+		Messages:   n.messages.Load(),
+		Filled:     n.filled.Load(),
+		Ephemeral:  n.ephemeral.Load(),
+		Duplicates: n.duplicates.Load(),
+		Ignored:    n.ignored.Load(),
+		Holes:      n.holes.Load(),
+		Gaps:       n.gaps.Load(),
+		Fresh:      n.fresh.Load(),
+		Resumed:    n.resumed.Load(),
 	}
 }
 

@@ -40,8 +40,11 @@ func (c *Client) History(ctx context.Context, topic string, opts *HistoryOptions
 	}
 	o := cmp.Or(opts, &HistoryOptions{})
 	r := c.call(ctx, frame.Client{
-		Type: frame.History, Topic: topic, Limit: o.Limit,
-		Before: (*frame.Position)(o.Before), After: (*frame.Position)(o.After),
+		Type:   frame.History,
+		Topic:  topic,
+		Limit:  o.Limit,
+		Before: (*frame.Position)(o.Before),
+		After:  (*frame.Position)(o.After),
 	}, nil)
 	for i := range r.page.Messages {
 		r.page.Messages[i].Topic = topic

@@ -70,7 +70,10 @@ func dialWebSocket(ctx context.Context, cfg *Config, u *url.URL, header http.Hea
 		mode = websocket.CompressionNoContextTakeover
 	}
 	ws, resp, err := websocket.Dial(ctx, u.String(), &websocket.DialOptions{
-		HTTPClient: cfg.HTTPClient, HTTPHeader: header, CompressionMode: mode, Subprotocols: cfg.Subprotocols,
+		HTTPClient:      cfg.HTTPClient,
+		HTTPHeader:      header,
+		CompressionMode: mode,
+		Subprotocols:    cfg.Subprotocols,
 	})
 	if err != nil && resp != nil {
 		return nil, refusal(resp, err)

@@ -70,10 +70,12 @@ func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 
 func (c *Client) handleHello(ctx context.Context, s *session, f *frame.Server) {
 	c.count.connects.Add(1)
-	s.greetedAt, s.limits, s.binary = time.Now(), f.Limits, f.Binary
+	s.greetedAt, s.limits = time.Now(), f.Limits
+	s.binary = f.Binary
 	s.ping = time.Duration(min(f.Ping, (24*time.Hour).Milliseconds())) * time.Millisecond
 	c.mu.Lock()
-	c.session, c.err = s, nil
+	c.session = s
+	c.err = nil
 	for name := range c.topics {
 		c.subscribeLocked(name)
 	}
@@ -110,9 +112,15 @@ func (c *Client) handleDone(s *session, f *frame.Server, data []byte) {
 		if call.refresh {
 			s.setExpires(f.Expires)
 		}
-		call.done <- result{data: data, page: HistoryPage{
-			Messages: call.items, More: f.More, Gap: f.Gap, Next: Position{f.Epoch, f.Offset},
-		}}
+		call.done <- result{
+			data: data,
+			page: HistoryPage{
+				Messages: call.items,
+				More:     f.More,
+				Gap:      f.Gap,
+				Next:     Position{f.Epoch, f.Offset},
+			},
+		}
 	}
 }
 
@@ -121,7 +129,9 @@ func (c *Client) handleDenied(ctx context.Context, s *session, f *frame.Server) 
 	t := c.topics[f.Topic]
 	final := t != nil && t.Ref == f.Ref
 	if final && f.Code == frame.Failed {
-		t.Ref, t.Live, final = 0, false, false
+		t.Ref = 0
+		t.Live = false
+		final = false
 		t.fails++
 		delay := fullJitter(t.fails, c.cfg.MinRetry, c.cfg.MaxRetry)
 		s.wg.Go(func() {
@@ -159,7 +169,8 @@ func (c *Client) advanceCursor(f *frame.Server) (follow.Verdict, error) {
 	if verdict == follow.Hole {
 		c.subscribeLocked(f.Topic)
 	} else if t.Live {
-		t.fails, t.last = 0, 0
+		t.fails = 0
+		t.last = 0
 	}
 	return verdict, err
 }
@@ -193,8 +204,15 @@ func (c *Client) handleTopicFrame(f *frame.Server, data []byte) error {
 		c.count.ephemeral.Add(1)
 	}
 	if c.cfg.OnMessage != nil {
-		c.cfg.OnMessage(Message{Topic: f.Topic, ID: f.ID, Epoch: f.Epoch, Offset: f.Offset, Data: data,
-			Ephemeral: f.Type == frame.Ephemeral, Filled: f.Type == frame.Fill})
+		c.cfg.OnMessage(Message{
+			Topic:     f.Topic,
+			ID:        f.ID,
+			Epoch:     f.Epoch,
+			Offset:    f.Offset,
+			Data:      data,
+			Ephemeral: f.Type == frame.Ephemeral,
+			Filled:    f.Type == frame.Fill,
+		})
 	}
 	return nil
 }

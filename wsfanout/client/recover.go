@@ -32,7 +32,7 @@ func (c *Client) Wake() {
 	wake.Send(c.woken)
 	s := c.session
 	// An older hub responds to a ping with an error frame, and only after the pending calls.
-	if s == nil || !s.hubTakesPings() && len(s.pending) > 0 {
+	if s == nil || (!s.hubTakesPings() && len(s.pending) > 0) {
 		return
 	}
 	s.sendUrgentLocked(frame.Client{Type: frame.Ping})

@@ -70,7 +70,7 @@ func (c *Client) refresh(ctx, tokenCtx context.Context) error {
 	c.mu.Unlock()
 	err := c.call(ctx, f, nil).err
 	// Middleware checks the token of an event stream's POST requests, even if the hub cannot.
-	if e, ok := errors.AsType[*Error](err); s != nil && c.cfg.Token != nil && (err == nil || ok && e.Code == frame.Unsupported) {
+	if e, ok := errors.AsType[*Error](err); s != nil && c.cfg.Token != nil && (err == nil || (ok && e.Code == frame.Unsupported)) {
 		if stream, ok := s.link.(*eventStream); ok {
 			stream.token.Store(&f.Token)
 		}
@@ -80,7 +80,8 @@ func (c *Client) refresh(ctx, tokenCtx context.Context) error {
 
 func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	c.mu.Lock()
-	s, closed := c.session, c.closed
+	s := c.session
+	closed := c.closed
 	c.ref++
 	f.Ref = c.ref
 	c.mu.Unlock()
@@ -88,8 +89,10 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 		return result{err: ErrClosed}
 	}
 	call := &call{
-		ref: f.Ref, refresh: f.Type == frame.Refresh, cancelable: f.Type == frame.Request || f.Type == frame.History,
-		done: make(chan result, 1),
+		ref:        f.Ref,
+		refresh:    f.Type == frame.Refresh,
+		cancelable: f.Type == frame.Request || f.Type == frame.History,
+		done:       make(chan result, 1),
 	}
 	if len(data) > 0 || f.Type == frame.Publish {
 		call.packet.b, call.packet.binary = frame.EncodeCall(f, data, s != nil && s.binary)
@@ -193,7 +196,10 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 		if size > 0 {
 			frames = append(frames, frame.Marshal(f))
 		}
-		f.Names, f.Topics, f.Last, size = nil, map[string]string{}, map[string]int{}, 0
+		f.Names = nil
+		f.Topics = map[string]string{}
+		f.Last = map[string]int{}
+		size = 0
 	}
 	reserve := func(n int) {
 		if size+n+overhead > limit {
@@ -222,6 +228,8 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 		}
 	}
 	flush()
-	s.ref, s.subscribe, s.unsubscribe = 0, nil, nil
+	s.ref = 0
+	s.subscribe = nil
+	s.unsubscribe = nil
 	return frames
 }

@@ -152,7 +152,8 @@ func (c *Client) endSession(s *session) {
 	defer c.mu.Unlock()
 	c.session = nil
 	for _, t := range c.topics {
-		t.Live, t.Ref = false, 0
+		t.Live = false
+		t.Ref = 0
 	}
 	for ref, call := range s.pending {
 		call.done <- result{err: ErrUncertain}

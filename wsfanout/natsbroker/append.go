@@ -45,7 +45,8 @@ func (l *load) add(n int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.now += n; l.now >= l.peak || time.Since(l.peakAt) > time.Second/4 {
-		l.peak, l.peakAt = l.now, time.Now()
+		l.peak = l.now
+		l.peakAt = time.Now()
 	}
 	return l.peak
 }
@@ -66,7 +67,8 @@ func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint
 
 // AppendBatch implements wsfanout.BatchAppender with JetStream's atomic batches.
 func (b *Broker) AppendBatch(ctx context.Context, store, topic string, ids []string, after uint64, data [][]byte) (n int, last uint64, err error) {
-	state, least := b.state(), 2
+	state := b.state()
+	least := 2
 	if !state.batches {
 		return 0, 0, nil
 	}
@@ -124,7 +126,8 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 		defer cancel()
 	}
 
-	subject, batch := b.storeSubject(store, token(topic)), ""
+	subject := b.storeSubject(store, token(topic))
+	batch := ""
 	if len(ids) > 1 {
 		batch = nuid.Next()
 	}
@@ -136,9 +139,13 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 			}
 		}
 		sum := sha256.Sum256([]byte(topic + "\x00" + id))
-		m = &nats.Msg{Subject: subject, Data: data[i], Header: nats.Header{
-			jetstream.MsgIDHeader: {base64.RawURLEncoding.EncodeToString(sum[:16])},
-		}}
+		m = &nats.Msg{
+			Subject: subject,
+			Data:    data[i],
+			Header: nats.Header{
+				jetstream.MsgIDHeader: {base64.RawURLEncoding.EncodeToString(sum[:16])},
+			},
+		}
 		if i == 0 {
 			m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(after, 10))
 		}

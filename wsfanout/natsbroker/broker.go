@@ -119,7 +119,8 @@ func (b *Broker) monitor(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	var queue []*follower
-	failed, batched := false, b.state().batches
+	failed := false
+	batched := b.state().batches
 	for {
 		select {
 		case <-ctx.Done():

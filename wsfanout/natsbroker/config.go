@@ -86,8 +86,14 @@ func (c *Config) validate() error {
 // newStream returns the default settings of a stream.
 func newStream(name string) jetstream.StreamConfig {
 	return jetstream.StreamConfig{
-		Name: name, Description: "topics of wsfanout", Storage: jetstream.FileStorage, Replicas: 1,
-		Discard: jetstream.DiscardOld, MaxAge: 24 * time.Hour, MaxMsgsPerSubject: 1000, MaxBytes: 1 << 30,
+		Name:              name,
+		Description:       "topics of wsfanout",
+		Storage:           jetstream.FileStorage,
+		Replicas:          1,
+		Discard:           jetstream.DiscardOld,
+		MaxAge:            24 * time.Hour,
+		MaxMsgsPerSubject: 1000,
+		MaxBytes:          1 << 30,
 	}
 }
 

@@ -33,7 +33,9 @@ type follower struct {
 
 func (f *follower) useStoreLocked(prefix string) {
 	if f.prefix != prefix {
-		f.prefix, f.received, f.covered = prefix, 0, 0
+		f.prefix = prefix
+		f.received = 0
+		f.covered = 0
 	}
 }
 
@@ -43,7 +45,8 @@ func (f *follower) receive(m storedMessage) (back bool) {
 	defer f.mu.Unlock()
 	f.useStoreLocked(prefixOf(m.Subject))
 	back = m.Seq <= f.received
-	f.received, f.covered = m.Seq, max(f.covered, m.Seq)
+	f.received = m.Seq
+	f.covered = max(f.covered, m.Seq)
 	return back
 }
 

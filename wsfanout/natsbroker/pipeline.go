@@ -43,7 +43,10 @@ var errPipelineClosed = errors.New("the pipeline is closed")
 func newPipeline(conn *nats.Conn) *pipeline {
 	// The permissions of a connection with the old request style may not cover the reply subjects.
 	return &pipeline{
-		conn: conn, inbox: conn.NewInbox() + ".", closed: conn.Opts.UseOldRequestStyle, pending: map[string]*call{},
+		conn:    conn,
+		inbox:   conn.NewInbox() + ".",
+		closed:  conn.Opts.UseOldRequestStyle,
+		pending: map[string]*call{},
 	}
 }
 
@@ -128,7 +131,8 @@ func (p *pipeline) finish(reply string, response *nats.Msg, err error) {
 	p.unsubscribeIfUnusedLocked()
 	p.mu.Unlock()
 	if c != nil {
-		c.response, c.err = response, err
+		c.response = response
+		c.err = err
 		close(c.done)
 	}
 }

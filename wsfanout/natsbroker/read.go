@@ -76,8 +76,9 @@ func (b *Broker) Read(ctx context.Context, topic string, after uint64) (wsfanout
 		if last := l.Entries[0].Number; last <= after {
 			l.Entries = nil
 		} else {
-			subject, span := b.storeSubject(l.ID, token(topic)), hint.TakeSpan(ctx)
-			if span.From > minSkipped || span.From > 1 && span.Count > 0 {
+			subject := b.storeSubject(l.ID, token(topic))
+			span := hint.TakeSpan(ctx)
+			if span.From > minSkipped || (span.From > 1 && span.Count > 0) {
 				after, err = b.seek(ctx, subject, span, max(after, l.Oldest-1), last)
 			}
 			if err == nil {
@@ -115,8 +116,13 @@ func (b *Broker) seek(ctx context.Context, subject string, span hint.Span, after
 // exists.
 func readRange(ctx context.Context, s jetstream.Stream, subject string, after, last, count uint64) ([]wsfanout.Entry, error) {
 	c, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{
-		FilterSubject: subject, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: after + 1,
-		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: 10 * time.Second,
+		FilterSubject:     subject,
+		DeliverPolicy:     jetstream.DeliverByStartSequencePolicy,
+		OptStartSeq:       after + 1,
+		AckPolicy:         jetstream.AckNonePolicy,
+		MemoryStorage:     true,
+		Replicas:          1,
+		InactiveThreshold: 10 * time.Second,
 	})
 	if err != nil {
 		return nil, err

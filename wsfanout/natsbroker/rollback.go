@@ -139,7 +139,8 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.cleared, w.lastVerified = suspected, now
+	w.cleared = suspected
+	w.lastVerified = now
 	if w.suspected == suspected {
 		w.pinned = nil
 	}

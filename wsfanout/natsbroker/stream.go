@@ -35,8 +35,11 @@ func (b *Broker) state() streamState {
 func (b *Broker) recordState(info *jetstream.StreamInfo) {
 	c := &info.Config
 	s := streamState{
-		store: storeOf(c), newest: info.State.LastSeq, replicas: c.Replicas, batches: c.AllowAtomicPublish,
-		staged: c.Replicas == 1 && c.Storage == jetstream.FileStorage,
+		store:    storeOf(c),
+		newest:   info.State.LastSeq,
+		replicas: c.Replicas,
+		batches:  c.AllowAtomicPublish,
+		staged:   c.Replicas == 1 && c.Storage == jetstream.FileStorage,
 	}
 	b.mu.Lock()
 	changed := b.stream.store != s.store
@@ -190,7 +193,8 @@ func (i *sharedInfo) begin() {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.latest, i.next = i.next, nil
+	i.latest = i.next
+	i.next = nil
 }
 
 // accept records info unless a replica sent it. Replicas respond if there is no leader, and may

@@ -215,10 +215,13 @@ func (r row) precedes(other row) bool {
 // checkNotReused refuses a gap if last, which is from another epoch than the client's position, may
 // only reuse the ID of an expired row. The rows between the two would be left out of the fill.
 func (o *Outbox) checkNotReused(ctx context.Context, gap wsfanout.Gap, last *row) error {
-	topic, at := []byte(gap.Topic), gap.Position
-	where, args := `topic=? AND sent_at>0 AND sent_at<?`, []any{topic, last.createdAt}
+	topic := []byte(gap.Topic)
+	at := gap.Position
+	where := `topic=? AND sent_at>0 AND sent_at<?`
+	args := []any{topic, last.createdAt}
 	if last.at.Offset <= at.Offset { // Only rows of the client's own epoch are known to follow it.
-		where, args = where+` AND epoch=? AND seq>?`, append(args, at.Epoch, int64(at.Offset))
+		where = where + ` AND epoch=? AND seq>?`
+		args = append(args, at.Epoch, int64(at.Offset))
 	}
 	between, err := o.table.first(ctx, where, args...)
 	if err != nil || between == nil {

@@ -105,7 +105,10 @@ func (o *Outbox) validPending(ctx context.Context, topic string, limit int) (map
 
 		stored, invalid := decodeOptions(raw)
 		opts := wsfanout.PublishOptions{
-			ID: id, ConflateKey: stored.ConflateKey, ExceptUsers: stored.ExceptUsers, ExceptConns: stored.ExceptConns,
+			ID:          id,
+			ConflateKey: stored.ConflateKey,
+			ExceptUsers: stored.ExceptUsers,
+			ExceptConns: stored.ExceptConns,
 		}
 		if id != "" && invalid == nil && o.cfg.Hub.ValidateMessage(topic, nil, &opts) == nil {
 			sizes[id] = size

@@ -36,12 +36,13 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	var keys []rowKey
 	size := 0
 	for _, r := range rows {
-		if size += r.size; len(keys) == q.Limit || size > archive.MaxBytes && len(keys) > 0 {
+		if size += r.size; len(keys) == q.Limit || (size > archive.MaxBytes && len(keys) > 0) {
 			break
 		}
 		keys = append(keys, r.rowKey)
 	}
-	page.Found, page.More = found, len(keys) < len(rows)
+	page.Found = found
+	page.More = len(keys) < len(rows)
 	if len(keys) == 0 {
 		return page, nil
 	}
@@ -53,8 +54,11 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	for _, r := range inLogOrder(rows) {
 		if r.invalid == nil {
 			page.Messages = append(page.Messages, archive.Message{
-				ID: r.opts.ID, At: frame.Position{Epoch: r.at.Epoch, Offset: r.at.Offset}, Data: r.data,
-				ExceptUsers: r.opts.ExceptUsers, ExceptConns: r.opts.ExceptConns,
+				ID:          r.opts.ID,
+				At:          frame.Position{Epoch: r.at.Epoch, Offset: r.at.Offset},
+				Data:        r.data,
+				ExceptUsers: r.opts.ExceptUsers,
+				ExceptConns: r.opts.ExceptConns,
 			})
 		}
 	}
@@ -67,9 +71,12 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 // also reports whether a row has the position itself.
 func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found bool, err error) {
 	sent := `topic=` + t.literal(q.Topic) + ` AND sent_at>0`
-	where, order, side := sent, ` ORDER BY sent_at, id`, ">"
+	where := sent
+	order := ` ORDER BY sent_at, id`
+	side := ">"
 	if q.Back {
-		order, side = ` ORDER BY sent_at DESC, id DESC`, "<"
+		order = ` ORDER BY sent_at DESC, id DESC`
+		side = "<"
 	}
 	var args []any
 	if q.From.Epoch != "" {
@@ -88,7 +95,8 @@ func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found b
 			return nil, false, err
 		}
 		if near == nil {
-			where, args = where+` AND epoch<>?`, args[:1]
+			where = where + ` AND epoch<>?`
+			args = args[:1]
 		} else {
 			where += fmt.Sprintf(` AND (epoch=? AND seq%[1]s? OR epoch<>? AND (sent_at%[1]s%[2]d
 				OR sent_at=%[2]d AND id%[1]s%[3]d))`, side, near.sentAt, near.id)

@@ -12,7 +12,8 @@ import (
 // Inspect connects the Outbox to the console. Programs have no use for its result.
 func (o *Outbox) Inspect() inspect.Part {
 	return inspect.Part{
-		Owner: o, Stats: func() any { return o.Stats() },
+		Owner: o,
+		Stats: func() any { return o.Stats() },
 		Lists: map[string]inspect.List{"backlog": {Read: o.table.listBacklog, Shared: true}},
 	}
 }

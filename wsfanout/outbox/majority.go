@@ -68,7 +68,8 @@ func (s *majorityTracker) minority() (minority, wait bool) {
 // outnumberedLocked reports whether most members are unreachable without having left. Dead members
 // count as unreachable, because a firewall that rejects connections makes running members look dead.
 func (s *majorityTracker) outnumberedLocked() bool {
-	alive, now := s.transport.Alive(), time.Now()
+	alive := s.transport.Alive()
+	now := time.Now()
 	reachable := 0
 	for _, id := range alive {
 		if _, ok := s.known[id]; !ok { // a new member may replace a failed one
@@ -109,7 +110,8 @@ func (o *Outbox) pending(ctx context.Context, l listing) (rows []row, partial bo
 		case rows[0].id > newest:
 			return nil, false, nil
 		case rows[0].rowKey != oldest || wait:
-			oldest, polls = rows[0].rowKey, 0
+			oldest = rows[0].rowKey
+			polls = 0
 		case polls == yieldPolls:
 			o.majority.mu.Lock()
 			o.majority.survivor = true

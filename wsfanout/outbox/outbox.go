@@ -120,17 +120,26 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 		return nil, fmt.Errorf("outbox: open: %w", err)
 	}
 	o := &Outbox{
-		cfg: cfg, timeouts: defaultTimeouts, table: t, upgrader: u,
-		relayed: make(chan struct{}, 1), backlog: make(chan struct{}, 1), bulk: make(chan struct{}, 1),
-		rivals:   rivalWatch{table: t, hub: cfg.Hub},
-		majority: majorityTracker{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
-		commits:  commitTracker{begun: make(chan struct{}, 1), expected: map[message]time.Time{}},
-		sizes:    newSizeCheck(cfg.Hub), reads: sharedReads{reads: map[gapKey]*gapRead{}},
-		pages: sharedReads{reads: map[gapKey]*gapRead{}}, recording: make(chan struct{}, 1),
-		contest: contest{turn: make(chan struct{}, 1), ahead: make(chan struct{}, 1)},
-		acked:   map[rowKey]wsfanout.Position{}, refused: map[rowKey]error{},
+		cfg:       cfg,
+		timeouts:  defaultTimeouts,
+		table:     t,
+		upgrader:  u,
+		relayed:   make(chan struct{}, 1),
+		backlog:   make(chan struct{}, 1),
+		bulk:      make(chan struct{}, 1),
+		rivals:    rivalWatch{table: t, hub: cfg.Hub},
+		majority:  majorityTracker{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
+		commits:   commitTracker{begun: make(chan struct{}, 1), expected: map[message]time.Time{}},
+		sizes:     newSizeCheck(cfg.Hub),
+		reads:     sharedReads{reads: map[gapKey]*gapRead{}},
+		pages:     sharedReads{reads: map[gapKey]*gapRead{}},
+		recording: make(chan struct{}, 1),
+		contest:   contest{turn: make(chan struct{}, 1), ahead: make(chan struct{}, 1)},
+		acked:     map[rowKey]wsfanout.Position{},
+		refused:   map[rowKey]error{},
 	}
-	o.watermark.table, o.duty = t, duty.Unshared{}
+	o.watermark.table = t
+	o.duty = duty.Unshared{}
 	if sharesPolls {
 		o.duty = duty.Of(cfg.Hub.Transport(), cfg.DB, "outbox")
 	}

@@ -63,7 +63,10 @@ func recordsOf(rows []row) (records []*wire.Record, err error) {
 
 	for _, r := range rows {
 		envelope := delivery.Envelope{
-			ExceptUsers: r.opts.ExceptUsers, ExceptConns: r.opts.ExceptConns, ConflateKey: r.opts.ConflateKey, Data: r.data,
+			ExceptUsers: r.opts.ExceptUsers,
+			ExceptConns: r.opts.ExceptConns,
+			ConflateKey: r.opts.ConflateKey,
+			Data:        r.data,
 		}
 		at := cursor.Position{Epoch: epoch, Offset: r.at.Offset}
 		records = append(records, &wire.Record{Position: at, ID: r.opts.ID, Data: envelope.Encode(0)})

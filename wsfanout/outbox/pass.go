@@ -82,7 +82,8 @@ func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 		return p.publish(fresh, rows) || more, nil
 	}
 	for len(rows) > 0 {
-		n, size := 1, rows[0].size
+		n := 1
+		size := rows[0].size
 		for ; n < len(rows) && size+rows[n].size <= pageBytes; n++ {
 			size += rows[n].size
 		}

@@ -151,7 +151,8 @@ func (t table) pendingTopics(ctx context.Context, from string, limit int) (topic
 	for {
 		// MySQL skips through an index only if its statistics show large groups, which they do not for
 		// a new backlog. The first few topics therefore get a query each.
-		before, want := len(topics), limit-len(topics)
+		before := len(topics)
+		want := limit - len(topics)
 		if t.dialect == dialect.MySQL && before < fewTopics {
 			want = 1
 		}

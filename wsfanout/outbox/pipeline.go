@@ -29,7 +29,8 @@ func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
 			if err := p.o.publish(ctx, ready); err != nil {
 				return err
 			}
-			ready, size = ready[:0], 0
+			ready = ready[:0]
+			size = 0
 		}
 		switch {
 		case temporary:

@@ -34,13 +34,15 @@ type rivalWatch struct {
 func (w *rivalWatch) poll(ctx context.Context) error {
 	t := w.hub.Transport()
 	// A node that yields expects others to relay. One that has met its peers has no rival any more.
-	if rule, ok := t.(servingRule); ok && !rule.Serving() || t != nil && len(t.Alive()) != 1 {
-		w.aloneSince, w.seen = 0, time.Time{}
+	if rule, ok := t.(servingRule); (ok && !rule.Serving()) || (t != nil && len(t.Alive()) != 1) {
+		w.aloneSince = 0
+		w.seen = time.Time{}
 		return nil
 	}
 	if w.aloneSince == 0 {
 		now, err := w.table.clock(ctx)
-		w.aloneSince, w.checked = now, now
+		w.aloneSince = now
+		w.checked = now
 		return err
 	}
 	// Older rows may have been relayed by a former peer, or before a change of the topic's epoch.

@@ -71,7 +71,8 @@ func (s *sharedReads) do(ctx context.Context, key gapKey, read func() (missedRow
 	defer s.finish(key, r)
 	missed, err := read()
 	if err == nil || ctx.Err() == nil {
-		r.missed, r.err = missed, err
+		r.missed = missed
+		r.err = err
 	}
 	return missed, err
 }
@@ -91,7 +92,7 @@ func (s *sharedReads) finish(key gapKey, r *gapRead) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(r.done)
-	if key.end.IsZero() || r.err != nil && !errors.Is(r.err, wsfanout.ErrUnfilled) || s.bytes+size > maxSharedBytes {
+	if key.end.IsZero() || (r.err != nil && !errors.Is(r.err, wsfanout.ErrUnfilled)) || s.bytes+size > maxSharedBytes {
 		delete(s.reads, key)
 		return
 	}

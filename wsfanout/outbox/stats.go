@@ -46,7 +46,9 @@ func (o *Outbox) measure(ctx context.Context) {
 		o.lateAt = time.Now()
 	}
 	if err == nil {
-		o.stats.Backlog, o.stats.Oldest, o.stats.SetAside = s.Backlog, s.Oldest, s.SetAside
+		o.stats.Backlog = s.Backlog
+		o.stats.Oldest = s.Oldest
+		o.stats.SetAside = s.SetAside
 		o.asideErr = errors.Join(reasons...)
 	}
 }

@@ -250,7 +250,9 @@ func (t table) scan(ctx context.Context, q string, args ...any) ([]row, error) {
 		if r.opts.ID == "" {
 			r.invalid = errors.New("message_id is empty: leave the column out, or give an ID")
 		}
-		r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns = o.ConflateKey, o.ExceptUsers, o.ExceptConns
+		r.opts.ConflateKey = o.ConflateKey
+		r.opts.ExceptUsers = o.ExceptUsers
+		r.opts.ExceptConns = o.ExceptConns
 		list = append(list, r)
 		return true, nil
 	})

@@ -51,7 +51,8 @@ func (s *scheduler) next(ctx context.Context, t table, except []string) (listing
 	}
 	turn = slices.DeleteFunc(turn, func(topic string) bool { return slices.Contains(except, topic) })
 	if len(turn) > 0 {
-		l.topics, l.quota = turn, max(2, cmp.Or(s.limit, batchSize)/len(turn))
+		l.topics = turn
+		l.quota = max(2, cmp.Or(s.limit, batchSize)/len(turn))
 	}
 	return l, err
 }
@@ -72,11 +73,13 @@ func (s *scheduler) topicsFrom(ctx context.Context, t table, from string) ([]str
 func (s *scheduler) choose(l listing, rows []row, skip func(row) bool) (batch []row, more bool) {
 	full := l.quota == 0 && len(rows) == batchSize
 	if full && !s.backlog { // Other topics may be waiting behind these rows.
-		s.backlog, s.inTurn = true, true
+		s.backlog = true
+		s.inTurn = true
 		s.large = slices.ContainsFunc(rows, row.isLarge)
 		return nil, true
 	}
-	listed, kept := map[string]int{}, map[string]int{}
+	listed := map[string]int{}
+	kept := map[string]int{}
 	for _, r := range rows {
 		listed[r.topic]++
 		full = full || listed[r.topic] == l.quota
@@ -87,7 +90,8 @@ func (s *scheduler) choose(l listing, rows []row, skip func(row) bool) (batch []
 		}
 	}
 	slices.SortStableFunc(batch, func(a, b row) int { return cmp.Or(a.rank-b.rank, a.size-b.size) })
-	size, deferred := 0, map[string]bool{}
+	size := 0
+	deferred := map[string]bool{}
 	batch = slices.DeleteFunc(batch, func(r row) bool {
 		if r.rank > 0 && (deferred[r.topic] || size+r.size > pageBytes) {
 			deferred[r.topic] = true
@@ -106,5 +110,5 @@ func (s *scheduler) choose(l listing, rows []row, skip func(row) bool) (batch []
 	s.inTurn = full || len(deferred) > 0
 	s.backlog = s.backlog || s.inTurn
 	// A turn does not show that other topics are done, so the pass ends with the oldest rows.
-	return batch, s.inTurn || l.quota > 0 && (len(s.topics) == 0 || len(s.topics) > fewTopics)
+	return batch, s.inTurn || (l.quota > 0 && (len(s.topics) == 0 || len(s.topics) > fewTopics))
 }

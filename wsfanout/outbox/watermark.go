@@ -51,9 +51,13 @@ func (w *watermark) guard(ctx context.Context, timeout time.Duration, countable 
 	}
 	switch {
 	case err != nil || last < w.last: // A failover may have lost rows, whose IDs are used again.
-		w.last, w.final, w.scanned = 0, 0, time.Time{}
+		w.last = 0
+		w.final = 0
+		w.scanned = time.Time{}
 	case last > w.last:
-		w.last, w.since, w.counted = last, time.Now(), false
+		w.last = last
+		w.since = time.Now()
+		w.counted = false
 		w.table.highestID.Store(last)
 	case time.Since(w.since) > holeAge:
 		w.final = last

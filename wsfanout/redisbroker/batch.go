@@ -77,7 +77,8 @@ func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		reply, err := r.reply, r.err
+		reply := r.reply
+		err := r.err
 		*r = request{done: r.done}
 		requests.Put(r)
 		if b.cluster == nil || !isRedirection(err) ||
@@ -128,7 +129,8 @@ func (b *batcher) enqueue(ctx context.Context, op *operation, r *request) error 
 func (b *batcher) take(batch []*request, key laneKey, retire bool) []*request {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l, n := b.lanes[key], 0
+	l := b.lanes[key]
+	n := 0
 	for weight := 0; n < len(l.queue) && weight < maxBatch; n++ {
 		r := l.queue[n]
 		l.weight -= r.weight

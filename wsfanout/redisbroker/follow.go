@@ -42,7 +42,8 @@ type follower struct {
 
 // Follow implements wsfanout.Broker. The followers of one master are called one at a time.
 func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entry), onLoss func()) (func(), error) {
-	cs, name, f := &b.channels, b.servers.key(topic), &follower{fn: fn, onLoss: onLoss}
+	cs, name := &b.channels, b.servers.key(topic)
+	f := &follower{fn: fn, onLoss: onLoss}
 	stop := sync.OnceFunc(func() { cs.remove(name, f) })
 	ready := cs.add(name, f)
 	if ready == nil {
@@ -93,7 +94,7 @@ func (cs *channels) subscribe(ctx context.Context, name string) {
 	defer cs.mu.Unlock()
 	c := cs.byName[name]
 	cs.broken = cs.broken || err != nil
-	if err != nil || c == nil || c.session != nil && c.session.master == master {
+	if err != nil || c == nil || (c.session != nil && c.session.master == master) {
 		return
 	}
 	if c.session != nil {
@@ -102,7 +103,8 @@ func (cs *channels) subscribe(ctx context.Context, name string) {
 	if cs.sessions[master] == nil {
 		cs.sessions[master] = startSession(cs.servers, master, cs)
 	}
-	c.session, c.confirmed = cs.sessions[master], false
+	c.session = cs.sessions[master]
+	c.confirmed = false
 	c.session.request(name, true)
 }
 
@@ -172,13 +174,16 @@ func (cs *channels) onSubscription(s *session, name string, begun bool) {
 		}
 	case !begun:
 		if c.confirmed { // Otherwise this ends an earlier subscription.
-			c.session, cs.broken = nil, true
+			c.session = nil
+			cs.broken = true
 		}
 	case c.ready != nil:
 		close(c.ready)
-		c.confirmed, c.ready = true, nil
+		c.confirmed = true
+		c.ready = nil
 	default:
-		c.confirmed, followers = true, c.followers
+		c.confirmed = true
+		followers = c.followers
 	}
 	cs.mu.Unlock()
 	for _, f := range followers {
@@ -195,7 +200,8 @@ func (cs *channels) onFailure(s *session, ended bool) {
 	}
 	for _, c := range cs.byName {
 		if c.session == s && (ended || !c.confirmed) {
-			c.session, cs.broken = nil, true
+			c.session = nil
+			cs.broken = true
 		}
 	}
 }

@@ -73,15 +73,18 @@ func element[T any](reply any, i int) (v T, ok bool) {
 func (b *Broker) AppendNext(
 	ctx context.Context, topic string, ids []string, data [][]byte, idTTL time.Duration,
 ) ([]wsfanout.Position, error) {
-	key, n := b.servers.key(topic), len(ids)
+	key := b.servers.key(topic)
+	n := len(ids)
 	if len(data) != n || n == 0 {
 		return nil, fmt.Errorf("redisbroker: append to %q: %d IDs for %d entries", topic, n, len(data))
 	}
 	all := make([]any, 2*n+5)
-	keys, args := all[:n+1], all[n+1:]
+	keys := all[:n+1]
+	args := all[n+1:]
 	keys[0], args[0], args[1] = key, n, max(1, idTTL.Milliseconds())
 	limits := hint.LimitsOf(ctx)
-	args[2], args[3] = limits.Age.Milliseconds(), limits.Bytes
+	args[2] = limits.Age.Milliseconds()
+	args[3] = limits.Bytes
 	for i, id := range ids {
 		keys[1+i], args[4+i] = key+":"+id, data[i]
 	}

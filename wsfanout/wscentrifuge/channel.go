@@ -60,7 +60,9 @@ func newResult(recovering bool) *protocol.SubscribeResult {
 // requestLocked returns the frame that subscribes c from a position. A position that is not a hub's,
 // such as one from another server, starts at the topic's end.
 func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
-	c.state, c.ref, c.missed, c.answered = requested, s.newRefLocked(), false, make(chan struct{})
+	c.state, c.ref = requested, s.newRefLocked()
+	c.missed = false
+	c.answered = make(chan struct{})
 	s.channels[c.name] = c
 	var at cursor.Cursor
 	if epoch, err := cursor.ParseTerm(cursor.EpochAt(from.Epoch, from.Offset)); err == nil && !epoch.IsZero() {
@@ -72,7 +74,7 @@ func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
 
 // replaceable reports whether another subscribe command is a retry, which error 105 would end.
 func (c *channel) replaceable() bool {
-	return c.state == interrupted || c.state == expired || c.id != 0 && (c.result != nil || c.late)
+	return c.state == interrupted || c.state == expired || (c.id != 0 && (c.result != nil || c.late))
 }
 
 func (c *channel) settle() {
@@ -90,7 +92,7 @@ func (s *session) topicEventLocked(ev *event) *sock.Frame {
 	}
 	switch {
 	case c == nil, c.state == expired:
-	case c.state == requested && (ev.Ref != c.ref || ev.Type != frame.Subscribed && ev.Type != frame.Denied):
+	case c.state == requested && (ev.Ref != c.ref || (ev.Type != frame.Subscribed && ev.Type != frame.Denied)):
 		// The frame belongs to an earlier subscription.
 	case ev.Type == frame.Denied:
 		return s.deniedLocked(c, ev)
@@ -117,7 +119,7 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	delete(s.channels, c.name)
 	c.settle()
 	switch {
-	case c.result == nil && (ev.Code == gateway.Expired || ev.Code == frame.Forbidden && c.token.grant().expired()):
+	case c.result == nil && (ev.Code == gateway.Expired || (ev.Code == frame.Forbidden && c.token.grant().expired())):
 		if !replacesExpiredToken[s.hello.Name] {
 			s.channels[c.name] = &channel{name: c.name, state: expired}
 			s.expectSubscribeLocked(s.channels[c.name])
@@ -187,12 +189,14 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 	if c.id == 0 && !takesNewEpoch[s.hello.Name] && c.precedesNewEpoch() {
 		c.pos.Epoch = c.span
 	}
-	result.Epoch, result.Offset = c.pos.Epoch, c.pos.Offset-uint64(len(result.Publications))
+	result.Epoch = c.pos.Epoch
+	result.Offset = c.pos.Offset - uint64(len(result.Publications))
 	if !s.connected {
 		c.state = withheld
 		return nil
 	}
-	c.state, c.result = live, nil
+	c.state = live
+	c.result = nil
 	if c.id != 0 {
 		c.late = time.Since(c.asked) > 3*time.Second // SDKs wait 5 s, including the network's delay.
 		result.Expires, result.Ttl = c.token.ttl()
@@ -207,9 +211,15 @@ func (c *channel) precedesNewEpoch() bool {
 }
 
 func (c *channel) subscribed(offset uint64) *protocol.Reply {
-	return push(&protocol.Push{Channel: c.name, Subscribe: &protocol.Subscribe{
-		Recoverable: true, Positioned: true, Epoch: c.pos.Epoch, Offset: offset,
-	}})
+	return push(&protocol.Push{
+		Channel: c.name,
+		Subscribe: &protocol.Subscribe{
+			Recoverable: true,
+			Positioned:  true,
+			Epoch:       c.pos.Epoch,
+			Offset:      offset,
+		},
+	})
 }
 
 // takesNewEpoch names the SDKs that heed a second subscribe push. Those for Go and Python ignore it.
@@ -251,7 +261,8 @@ func (s *session) interruptLocked(c *channel) *sock.Frame {
 // expectSubscribeLocked makes the client reconnect unless it soon replaces or ends c. Before 0.19.1,
 // centrifuge-dart subscribes again only on a new connection, and an app can give it any name.
 func (s *session) expectSubscribeLocked(c *channel) {
-	wait, conn := answerTimeout, s.conn
+	wait := answerTimeout
+	conn := s.conn
 	if s.hello.Name == "dart" {
 		wait = 2 * time.Second
 	}

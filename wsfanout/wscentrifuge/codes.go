@@ -70,9 +70,14 @@ func disconnectCode(code int) int {
 }
 
 func failure(id, code uint32, message string) *protocol.Reply {
-	return &protocol.Reply{Id: id, Error: &protocol.Error{
-		Code: code, Message: message, Temporary: code == errorInternal,
-	}}
+	return &protocol.Reply{
+		Id: id,
+		Error: &protocol.Error{
+			Code:      code,
+			Message:   message,
+			Temporary: code == errorInternal,
+		},
+	}
 }
 
 // refusal translates a code of package frame or of a wsfanout.ClientError.

@@ -28,7 +28,8 @@ func (s *session) Token(first []byte) (string, bool) {
 
 func (s *session) Calls(message []byte) iter.Seq[gateway.Call] {
 	return func(yield func(gateway.Call) bool) {
-		rest, now := len(message), time.Now()
+		rest := len(message)
+		now := time.Now()
 		for command := range s.encoding.commands(message) {
 			typ, run := route(command)
 			call := gateway.Call{Type: typ}
@@ -160,7 +161,7 @@ func (r request) history() {
 	}
 	var page []gateway.Message
 	// Paging back from offset 0 means from an archived message, whose position the client lacks.
-	gap := !since.Valid() || h.Reverse && since.Epoch != "" && since.Offset == 0
+	gap := !since.Valid() || (h.Reverse && since.Epoch != "" && since.Offset == 0)
 	if f.Limit != 0 && !gap {
 		page, gap, code = r.conn.History(r.ctx, f)
 	}

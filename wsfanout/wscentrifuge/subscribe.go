@@ -39,7 +39,10 @@ func (r request) await(c *channel) bool {
 func (r request) connect() {
 	connect := r.command.Connect
 	var again bool
-	r.locked(func() { again, r.session.conn = r.session.conn != nil, r.conn })
+	r.locked(func() {
+		again = r.session.conn != nil
+		r.session.conn = r.conn
+	})
 	if again {
 		r.malformed()
 		return
@@ -82,7 +85,9 @@ func (r request) connect() {
 			}
 		}
 		replies := append([]*protocol.Reply{{Id: r.command.Id, Connect: result}}, r.early...)
-		r.connected, r.greeting, r.early = true, nil, nil
+		r.connected = true
+		r.greeting = nil
+		r.early = nil
 		return r.encoding.frame(replies...)
 	}).frame())
 	r.handleAll(requests)
@@ -96,7 +101,7 @@ func (r request) handleAll(frames []frame.Client) {
 
 func (r request) subscribe() {
 	sub := r.command.Subscribe
-	if sub.Token != "" && r.cfg.VerifyToken == nil || sub.Tf != nil || sub.Type != 0 {
+	if (sub.Token != "" && r.cfg.VerifyToken == nil) || sub.Tf != nil || sub.Type != 0 {
 		r.unsupported("a token, filter or type in a subscription")
 		return
 	}
@@ -105,8 +110,12 @@ func (r request) subscribe() {
 		from = frame.Position{Epoch: sub.Epoch, Offset: sub.Offset}
 	}
 	c := &channel{
-		name: sub.Channel, id: r.command.Id, asked: r.received, result: newResult(sub.Recover),
-		mustRecover: sub.Recover && sub.Flag&flagMustRecover != 0, data: slices.Clone(sub.Data),
+		name:        sub.Channel,
+		id:          r.command.Id,
+		asked:       r.received,
+		result:      newResult(sub.Recover),
+		mustRecover: sub.Recover && sub.Flag&flagMustRecover != 0,
+		data:        slices.Clone(sub.Data),
 	}
 	r.ctx = context.WithValue(r.ctx, dataKey{}, c.data)
 	if r.cfg.VerifyToken != nil {

@@ -364,7 +364,8 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 				return wsfanout.Entry{}
 			}
 		}
-		before, fleeting := uint64(0), 0
+		before := uint64(0)
+		fleeting := 0
 		for i := range 21 {
 			e := next()
 			if e.Number == 0 {

@@ -65,8 +65,12 @@ func (n *Network) Join(name string) *Transport {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	t := &Transport{
-		net: n, id: fmt.Sprintf("%s-%d", name, len(n.nodes)), fates: map[string]string{}, queues: map[string]*queue{},
-		handlers: map[string]func(context.Context, string, []byte) ([]byte, error){}, notify: map[chan<- struct{}]int{},
+		net:      n,
+		id:       fmt.Sprintf("%s-%d", name, len(n.nodes)),
+		fates:    map[string]string{},
+		queues:   map[string]*queue{},
+		handlers: map[string]func(context.Context, string, []byte) ([]byte, error){},
+		notify:   map[chan<- struct{}]int{},
 	}
 	t.fates[t.id] = "alive"
 	for _, o := range n.nodes {

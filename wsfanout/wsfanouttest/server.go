@@ -114,7 +114,8 @@ func ListenWith(t testing.TB, cfg client.Config) *Listener {
 	cfg.OnMessage = func(m client.Message) { l.mu.Lock(); defer l.mu.Unlock(); l.messages = append(l.messages, m) }
 	cfg.OnGap = func(g client.Gap) { l.mu.Lock(); defer l.mu.Unlock(); l.gaps = append(l.gaps, g) }
 	if cfg.MinRetry == 0 {
-		cfg.MinRetry, cfg.MaxRetry = 20*time.Millisecond, 500*time.Millisecond
+		cfg.MinRetry = 20 * time.Millisecond
+		cfg.MaxRetry = 500 * time.Millisecond
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()

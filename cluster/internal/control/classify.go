@@ -28,7 +28,8 @@ type classifier struct {
 
 // classify returns every other process of which the node knows.
 func (m *Machine) classify(now time.Time) []process {
-	c, self := classifier{Machine: m, now: now}, m.id()
+	c := classifier{Machine: m, now: now}
+	self := m.id()
 	all := make([]process, 0, m.members.Len())
 	outside := slices.AppendSeq(slices.Collect(maps.Keys(m.rows.outsiders)), maps.Keys(m.reports.received))
 	for id, p := range m.members.All() {
@@ -43,7 +44,7 @@ func (m *Machine) classify(now time.Time) []process {
 	alone := len(all) == 0
 	slices.Sort(outside)
 	for _, id := range slices.Compact(outside) {
-		if p := m.members.Get(id); p.Down() || !p.InView && !p.Left && !p.Linked {
+		if p := m.members.Get(id); p.Down() || (!p.InView && !p.Left && !p.Linked) {
 			all = append(all, c.outsider(id, p))
 		}
 	}
@@ -57,7 +58,7 @@ func (m *Machine) classify(now time.Time) []process {
 	m.assume(all)
 	for i, p := range all {
 		// Datagrams may pass in one direction only, so their sender may not know that this node runs.
-		all[i].also |= uncertain.when(!m.cfg.Table && (p.state == rival || p.state == separated && !p.Passive))
+		all[i].also |= uncertain.when(!m.cfg.Table && (p.state == rival || (p.state == separated && !p.Passive)))
 	}
 	return append(all, process{state: c.unseen(alone)})
 }
@@ -66,11 +67,13 @@ func (m *Machine) classify(now time.Time) []process {
 func (c *classifier) member(p membership.Member) process {
 	report, reported := c.reports.fitness[p.ID]
 	if p.Info != nil && p.Info.Serving != nil {
-		report, reported = *p.Info.Serving, true
+		report = *p.Info.Serving
+		reported = true
 	}
 	report.Unable = report.Unable || p.State == membership.Draining
 	// A new report may not have arrived if the link is stalled, or the member has only just returned.
-	s, outdated := linked, p.Unresponsive() >= c.cfg.Query || c.now.Sub(p.Since) < healthValidity
+	s := linked
+	outdated := p.Unresponsive() >= c.cfg.Query || c.now.Sub(p.Since) < healthValidity
 	switch r := c.reports.received[p.ID]; {
 	case c.isSeparated(p, r):
 		s = separated
@@ -91,7 +94,8 @@ func (c *classifier) member(p membership.Member) process {
 // this node has had since, so the old report must not make it look better.
 func (c *classifier) withOwnFaults(report serving.Report) serving.Report {
 	if own := c.verdict.Report; own.Recent != "" {
-		report.Faults, report.Recent = own.Faults, own.Recent
+		report.Faults = own.Faults
+		report.Recent = own.Recent
 	}
 	return report
 }
@@ -102,24 +106,28 @@ func (c *classifier) withOwnFaults(report serving.Report) serving.Report {
 func (c *classifier) isSeparated(p membership.Member, r received) bool {
 	return c.reports.age(r, p, c.now) < reportValidity &&
 		(p.Unresponsive() >= c.members.Timeouts(&p).Link-yieldDelay-2*membership.Tick ||
-			!p.Linked && r.report != nil && r.report.Apart.Contains(c.id()))
+			(!p.Linked && r.report != nil && r.report.Apart.Contains(c.id())))
 }
 
 // outsider classifies a process outside the view. p is the zero Member if it is known only from
 // discovery. The order of the cases is the precedence of the evidence.
 func (c *classifier) outsider(id string, p membership.Member) process {
-	r, row, out := c.reports.received[id], c.rows.outsiders[id], process{Process: serving.Process{ID: id}}
-	last, age, addr := r.report, c.reports.age(r, p, c.now), p.Addr
+	r := c.reports.received[id]
+	row := c.rows.outsiders[id]
+	out := process{Process: serving.Process{ID: id}}
+	last := r.report
+	age := c.reports.age(r, p, c.now)
+	addr := p.Addr
 	if last == nil && p.Info != nil {
 		last = p.Info.Serving
 	}
 	if last != nil {
 		out.Report = *last
 	}
-	out.Unable = out.Unable || p.Info != nil && p.Info.Draining
+	out.Unable = out.Unable || (p.Info != nil && p.Info.Draining)
 	if row != nil {
 		addr = cmp.Or(addr, row.Addr)
-		out.also = needsReport.when(row.running(c.now) || row.onProbation(c.now) && c.now.Sub(row.first) >= joinTime)
+		out.also = needsReport.when(row.running(c.now) || (row.onProbation(c.now) && c.now.Sub(row.first) >= joinTime))
 	}
 	usesTable := last != nil && c.cfg.Table
 
@@ -130,7 +138,8 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 			out.state = yielded
 		}
 		if r.outdated(c.now) {
-			out.Report, out.also = c.withOwnFaults(out.Report), out.also|cutOff
+			out.Report = c.withOwnFaults(out.Report)
+			out.also = out.also | cutOff
 		}
 	case age < reportValidity: // a node of the second release, which yields only to a larger size
 		out.state = presumed
@@ -167,7 +176,7 @@ func (c *classifier) seemsToRun(p membership.Member, row *outsider) bool {
 		return false
 	}
 	o := c.assess(row, c.now)
-	return o.Running || o.Possible && !(row.initial && c.served)
+	return o.Running || (o.Possible && !(row.initial && c.served))
 }
 
 // neverMet classifies a process of which there is only a row, which does not advance.
@@ -236,7 +245,7 @@ func (m *Machine) assume(all []process) {
 		}
 	}
 	if !slices.ContainsFunc(all, func(p process) bool {
-		return p.state == presumed || p.state == junior && p.ID < slices.Min(side)
+		return p.state == presumed || (p.state == junior && p.ID < slices.Min(side))
 	}) {
 		return
 	}
@@ -244,7 +253,10 @@ func (m *Machine) assume(all []process) {
 		if p.state == presumed || p.state == junior {
 			all[i].state = presumed
 			all[i].Report = serving.Report{
-				Worker: p.Worker, Inferred: p.Inferred, Unable: p.Unable, Apart: serving.NewSet(side, len(side)),
+				Worker:   p.Worker,
+				Inferred: p.Inferred,
+				Unable:   p.Unable,
+				Apart:    serving.NewSet(side, len(side)),
 			}
 		}
 	}

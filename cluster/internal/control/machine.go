@@ -47,11 +47,15 @@ type Machine struct {
 // New returns the Machine of the node that owns members.
 func New(cfg Config, members *membership.Table) *Machine {
 	return &Machine{
-		cfg: cfg, members: members, pongs: map[string]time.Time{},
+		cfg:     cfg,
+		members: members,
+		pongs:   map[string]time.Time{},
 		verdict: &Verdict{Report: *members.Self().Info.Serving},
 		reports: reports{received: map[string]received{}, fitness: map[string]serving.Report{}},
 		rows: rows{
-			unchecked: map[string]time.Time{}, outsiders: map[string]*outsider{}, failures: map[string]DialFailure{},
+			unchecked: map[string]time.Time{},
+			outsiders: map[string]*outsider{},
+			failures:  map[string]DialFailure{},
 		},
 	}
 }
@@ -59,7 +63,10 @@ func New(cfg Config, members *membership.Table) *Machine {
 func (m *Machine) id() string { return m.members.Self().ID }
 
 // InferWorker makes the node an inferred worker; see serving.Report.
-func (m *Machine) InferWorker() { m.cfg.Worker, m.inferred = true, true }
+func (m *Machine) InferWorker() {
+	m.cfg.Worker = true
+	m.inferred = true
+}
 
 // FinishStart records that the node has tried every address that discovery listed at its start.
 func (m *Machine) FinishStart() { m.started = true }
@@ -98,7 +105,7 @@ func (m *Machine) Knows(id string) bool { return m.members.Get(id).ID != "" || m
 func (m *Machine) Prune(now time.Time) {
 	maps.DeleteFunc(m.reports.received, func(id string, r received) bool {
 		p := m.members.Get(id)
-		return p.InView && p.Linked || p.Left || !m.Knows(id) && m.reports.age(r, p, now) >= serving.RowValidity
+		return (p.InView && p.Linked) || p.Left || (!m.Knows(id) && m.reports.age(r, p, now) >= serving.RowValidity)
 	})
 	maps.DeleteFunc(m.reports.fitness, func(id string, _ serving.Report) bool { return !m.members.Get(id).InView })
 	maps.DeleteFunc(m.pongs, func(id string, _ time.Time) bool { return !m.Knows(id) })

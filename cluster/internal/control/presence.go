@@ -29,13 +29,16 @@ type presence struct {
 // check notices an absence.
 func (p *presence) check(now time.Time) {
 	if !p.confirmed.IsZero() && now.Sub(p.confirmed) > absentAfter {
-		p.absent, p.left, p.noticed = true, p.confirmed, now
+		p.absent = true
+		p.left = p.confirmed
+		p.noticed = now
 	}
 }
 
 // linked records that no link seems to be missing, which just after a pause means nothing.
 func (p *presence) linked(now time.Time) {
-	p.confirmed, p.absent = now, p.absent && now.Sub(p.noticed) < absentAfter
+	p.confirmed = now
+	p.absent = p.absent && now.Sub(p.noticed) < absentAfter
 }
 
 // exchanged records a successful exchange.
@@ -43,7 +46,8 @@ func (p *presence) exchanged(x Exchange, now time.Time) {
 	p.check(now)
 	p.confirmed = latest(p.confirmed, x.Began)
 	if p.absent && x.Own.Report != nil {
-		p.absent, p.returned = false, now
+		p.absent = false
+		p.returned = now
 	}
 }
 

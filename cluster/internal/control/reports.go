@@ -80,7 +80,8 @@ func (m *Machine) SendRow() serving.Row {
 	v := m.verdict
 	row := serving.Row{ID: m.id(), Size: m.members.GroupSize() + len(v.census.apart), Report: &v.Report}
 	if v.Report.Passive {
-		row.Size, m.reports.leased = 0, time.Time{}
+		row.Size = 0
+		m.reports.leased = time.Time{}
 	}
 	return row
 }
@@ -125,7 +126,8 @@ func (m *Machine) BeginExchange(now time.Time) Exchange {
 // EndExchange records the result of an exchange.
 func (m *Machine) EndExchange(x Exchange, now time.Time) {
 	rs := &m.reports
-	rs.attempted, rs.err = x.Began, x.Err
+	rs.attempted = x.Began
+	rs.err = x.Err
 	if x.Err != nil {
 		return
 	}
@@ -165,6 +167,8 @@ func (m *Machine) SetFitness(id string, f *serving.Fitness) {
 		return
 	}
 	m.reports.fitness[id] = serving.Report{
-		Checked: true, Unable: f.Unfit, Recent: serving.NewSet(f.Failing, serving.MaxFaults),
+		Checked: true,
+		Unable:  f.Unfit,
+		Recent:  serving.NewSet(f.Failing, serving.MaxFaults),
 	}
 }

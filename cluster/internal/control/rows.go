@@ -83,7 +83,8 @@ type DialFailure struct {
 func (m *Machine) List(entries []Entry, began, now time.Time) {
 	r := &m.rows
 	initial := !m.started || r.listed == nil
-	r.listed, r.read = map[string]bool{}, began
+	r.listed = map[string]bool{}
+	r.read = began
 	maps.DeleteFunc(r.unchecked, func(_ string, at time.Time) bool { return !at.After(began) })
 	var newest time.Time // stands in for the clock of the database
 	for _, e := range entries {
@@ -138,7 +139,7 @@ func (m *Machine) Dialed(addr string, f DialFailure, now time.Time) {
 		return
 	}
 	last, failed := m.rows.failures[addr]
-	f.Since, f.initial = cmp.Or(last.Since, now), f.Result.Rejected() && (last.initial || !failed && !m.started)
+	f.Since, f.initial = cmp.Or(last.Since, now), f.Result.Rejected() && (last.initial || (!failed && !m.started))
 	m.rows.failures[addr] = f
 }
 
@@ -197,15 +198,20 @@ func (m *Machine) Outsiders(now time.Time) iter.Seq[Outsider] {
 }
 
 func (m *Machine) assess(o *outsider, now time.Time) Outsider {
-	f, pong := m.rows.failures[o.Addr], m.pongs[o.ID]
+	f := m.rows.failures[o.Addr]
+	pong := m.pongs[o.ID]
 	pongs := now.Sub(pong) < m.cfg.PongValidity && !pong.Before(f.Since)
 	failing := f.Result != Reached && f.Result != Unlisted
 	// A refusal is what a restart after a crash looks like, so it does not delay readiness. Neither
 	// does the silence of a process without a port, because no firewall lies between it and this node.
-	crashed := f.Result == Refused || m.cfg.SQLLinks && hostaddr.IsPlaceholder(o.Addr) && !f.Result.Rejected()
+	crashed := f.Result == Refused || (m.cfg.SQLLinks && hostaddr.IsPlaceholder(o.Addr) && !f.Result.Rejected())
 	return Outsider{
-		ID: o.ID, Addr: o.Addr, Failure: f, Renews: o.running(now), Pongs: pongs,
-		Running:  o.running(now) || pongs && failing,
+		ID:       o.ID,
+		Addr:     o.Addr,
+		Failure:  f,
+		Renews:   o.running(now),
+		Pongs:    pongs,
+		Running:  o.running(now) || (pongs && failing),
 		Possible: failing && !crashed && o.onProbation(now) && !m.members.WasMember(o.ID),
 	}
 }

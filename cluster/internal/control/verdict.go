@@ -66,7 +66,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	self, last := m.id(), m.verdict
 	m.presence.check(now)
 	v := &Verdict{census: takeCensus(self, m.classify(now)), Epoch: last.Epoch, Report: m.describe(unable, checks)}
-	c, own := &v.census, &v.Report
+	c := &v.census
+	own := &v.Report
 	if c.any(cutOff) && slices.ContainsFunc(checks, func(h serving.Health) bool { return h.Refused }) {
 		c.silent-- // the members that are cut off probably share the fault, so a tie is enough
 	}
@@ -76,7 +77,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	v.Outclassed = own.Faults != "" && !own.Passive && !slices.Contains(result.Ready, self)
 
 	if !own.Passive {
-		m.passiveSince, m.served = time.Time{}, m.served || m.started
+		m.passiveSince = time.Time{}
+		m.served = m.served || m.started
 	} else if m.passiveSince.IsZero() {
 		m.passiveSince = now
 	}
@@ -103,12 +105,16 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report {
 	var faults, recent []string
 	for _, h := range checks {
-		unable, faults, recent = unable || h.Unable, append(faults, h.Faults...), append(recent, h.Recent...)
+		unable = unable || h.Unable
+		faults, recent = append(faults, h.Faults...), append(recent, h.Recent...)
 	}
 	return serving.Report{
-		Worker: m.cfg.Worker, Inferred: m.inferred,
-		Checked: len(checks) > 0, Unable: unable || m.members.Self().Info.Draining,
-		Faults: serving.NewSet(faults, serving.MaxFaults), Recent: serving.NewSet(recent, serving.MaxFaults),
+		Worker:   m.cfg.Worker,
+		Inferred: m.inferred,
+		Checked:  len(checks) > 0,
+		Unable:   unable || m.members.Self().Info.Draining,
+		Faults:   serving.NewSet(faults, serving.MaxFaults),
+		Recent:   serving.NewSet(recent, serving.MaxFaults),
 	}
 }
 
@@ -117,7 +123,7 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 	c := &v.census
 	// A table settles a tie within seconds, and both sides agree on the oldest meanwhile.
 	majority := len(c.side) > len(c.others) ||
-		m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others)
+		(m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others))
 	v.authoritative = majority && !v.Report.Passive && !c.any(unconfirmed)
 	if c.any(missing) && m.cfg.Table {
 		v.leaseEnd = m.reports.leased.Add(rowValidity(m.cfg.Portless) - leaseMargin)
@@ -159,7 +165,8 @@ var errYielding = errors.New("this node is cut off from the nodes that serve; se
 // Exclusive reports whether a call of serving.Arbiter.AwaitExclusive that began at the given time
 // can return under the last verdict, and with which result.
 func (m *Machine) Exclusive(began time.Time) (done bool, err error) {
-	v, c := m.verdict, &m.verdict.census
+	v := m.verdict
+	c := &m.verdict.census
 	switch {
 	case v.Yielding && !m.mayBePredecessors(v.Group):
 		return true, errYielding

@@ -42,9 +42,11 @@ var hostLocal = regexp.MustCompile(
 func rank(all []address, routes4, routes6 string) []net.IP {
 	default4, default6 := layout4.defaultInterface(routes4), layout6.defaultInterface(routes6)
 	penalty := func(a address) int {
-		n, preferred := 0, default4
+		n := 0
+		preferred := default4
 		if a.ip.To4() == nil {
-			n, preferred = 2, default6
+			n = 2
+			preferred = default6
 		}
 		switch {
 		case a.iface == preferred:
@@ -80,7 +82,8 @@ func (l layout) defaultInterface(table string) (name string) {
 			continue
 		}
 		if metric, err := strconv.ParseUint(f[l.metric], l.base, 32); err == nil && metric < lowest {
-			name, lowest = f[l.iface], metric
+			name = f[l.iface]
+			lowest = metric
 		}
 	}
 	return name

@@ -99,8 +99,11 @@ type parking struct {
 // New returns an Inbox that handles only serving.HandlersTopic.
 func New(cfg Config) *Inbox {
 	b := &Inbox{
-		cfg: cfg, topics: map[string]*topic{}, queues: map[queueKey]*queue{},
-		parked: map[string]*parking{}, warned: map[string]bool{},
+		cfg:    cfg,
+		topics: map[string]*topic{},
+		queues: map[queueKey]*queue{},
+		parked: map[string]*parking{},
+		warned: map[string]bool{},
 	}
 	b.Handle(serving.HandlersTopic, b.reportHandler)
 	return b
@@ -119,7 +122,9 @@ func (b *Inbox) reportHandler(_ context.Context, _ string, name []byte) ([]byte,
 // started by spawn.
 func (b *Inbox) Start(ctx context.Context, spawn func(func())) {
 	b.mu.Lock()
-	b.ctx, b.spawn, b.started = ctx, spawn, time.Now()
+	b.ctx = ctx
+	b.spawn = spawn
+	b.started = time.Now()
 	b.mu.Unlock()
 }
 
@@ -132,7 +137,8 @@ func (b *Inbox) Close() {
 		delete(b.queues, k)
 	}
 	parked := b.parked
-	b.parked, b.parkedBytes = map[string]*parking{}, 0
+	b.parked = map[string]*parking{}
+	b.parkedBytes = 0
 	b.mu.Unlock()
 	for _, p := range parked {
 		for i := range p.items {
@@ -297,11 +303,14 @@ func (b *Inbox) Call(from, name string, fn func()) {
 	}
 	q := b.queueLocked(from, t)
 	q.mu.Lock()
-	q.fill.add(item{skipHandler: true, reply: func(_ []byte, err error) {
-		if err == nil {
-			fn()
-		}
-	}}, true)
+	q.fill.add(item{
+		skipHandler: true,
+		reply: func(_ []byte, err error) {
+			if err == nil {
+				fn()
+			}
+		},
+	}, true)
 	q.unlockFilled()
 }
 
@@ -320,7 +329,7 @@ func (b *Inbox) refuse(d Message, err error) {
 // cache never needs earlier requests, because it is emptied before its first use.
 func (b *Inbox) awaitsHandlerLocked(topic string) bool {
 	starting := b.spawn == nil || time.Since(b.started) < parkRequestTimeout
-	return !strings.HasPrefix(topic, "nines.") || starting && !strings.HasPrefix(topic, "nines.cache.")
+	return !strings.HasPrefix(topic, "nines.") || (starting && !strings.HasPrefix(topic, "nines.cache."))
 }
 
 // parkLocked keeps a message until its topic gets a handler. It reports whether there was room.
@@ -340,7 +349,8 @@ func (b *Inbox) parkLocked(topic string, d Message, owned bool) bool {
 	if !owned {
 		d.Payload = bytes.Clone(d.Payload)
 	}
-	d.Credit, d.parkedAt = nil, time.Now()
+	d.Credit = nil
+	d.parkedAt = time.Now()
 	p.items = append(p.items, d)
 	p.bytes += n
 	b.parkedBytes += n
@@ -432,8 +442,10 @@ func (b *Inbox) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := Stats{
-		Handled: b.handled.Load(), Dropped: b.dropped,
-		Queues: len(b.queues), ParkedTopics: len(b.parked),
+		Handled:      b.handled.Load(),
+		Dropped:      b.dropped,
+		Queues:       len(b.queues),
+		ParkedTopics: len(b.parked),
 	}
 	for _, q := range b.queues {
 		s.Waiting += q.waiting()

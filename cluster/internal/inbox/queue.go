@@ -143,7 +143,9 @@ func (x *batch) each(fn func(it *item)) {
 // reset empties the batch for the next messages.
 func (x *batch) reset() {
 	clear(x.items)
-	x.items, x.chunk, x.count, x.credit = x.items[:0], x.chunk[:0], 0, nil
+	x.items, x.chunk = x.items[:0], x.chunk[:0]
+	x.count = 0
+	x.credit = nil
 	for i, c := range x.full {
 		if cap(c) == chunkBytes {
 			chunkPool.Put((*[chunkBytes]byte)(c[:chunkBytes]))
@@ -163,7 +165,8 @@ func (q *queue) push(d Message, owned bool) {
 // unlockFilled unlocks the queue and wakes its goroutine.
 func (q *queue) unlockFilled() {
 	wake := q.idle
-	q.idle, q.idleSweeps = false, 0
+	q.idle = false
+	q.idleSweeps = 0
 	q.mu.Unlock()
 	if wake {
 		q.wake <- struct{}{} // has room: the goroutine was idle
@@ -228,14 +231,16 @@ func (b *Inbox) run(q *queue) {
 		b.call(q.from, q.topic, it)
 		if it.credit != credit || unreleased >= releaseStep {
 			credit.release(unreleased)
-			credit, unreleased = it.credit, 0
+			credit = it.credit
+			unreleased = 0
 		}
 		unreleased += Cost(q.topic.name, it.payload)
 	}
 	for q.next(&work) {
 		work.each(handle)
 		credit.release(unreleased)
-		credit, unreleased = nil, 0
+		credit = nil
+		unreleased = 0
 		b.handled.Add(uint64(work.count))
 		work.reset()
 	}

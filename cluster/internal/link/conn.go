@@ -49,8 +49,14 @@ type conn struct {
 
 func newConn(p *peer, nc net.Conn, id connID) *conn {
 	return &conn{
-		p: p, nc: nc, raw: rawio.Beneath(nc), id: id, created: time.Now(),
-		stop: make(chan struct{}), done: make(chan struct{}), wake: make(chan struct{}, 1),
+		p:       p,
+		nc:      nc,
+		raw:     rawio.Beneath(nc),
+		id:      id,
+		created: time.Now(),
+		stop:    make(chan struct{}),
+		done:    make(chan struct{}),
+		wake:    make(chan struct{}, 1),
 	}
 }
 
@@ -160,7 +166,8 @@ func (c *conn) readLoop() error {
 // credit, and skips frames that were already received.
 func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 	p := c.p
-	next, bytes := [lanes]uint64{}, [lanes]uint64{}
+	next := [lanes]uint64{}
+	bytes := [lanes]uint64{}
 	// Only this reader changes p.recv, because the previous connection's reader has returned. It
 	// can therefore work on a copy.
 	p.mu.Lock()
@@ -218,7 +225,8 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 			bytes[h.lane] += uint64(size)
 			if batch.lane != h.lane || batch.end != used {
 				flush()
-				batch.lane, batch.start = h.lane, used
+				batch.lane = h.lane
+				batch.start = used
 			}
 			batch.end = used + size
 		}
@@ -256,7 +264,7 @@ func (c *conn) recordReceived(next, bytes, begin [lanes]uint64) {
 }
 
 func knownType(t frameType) bool {
-	return t >= typeHello && t <= typeAck || t >= typeData && t <= typeNext
+	return (t >= typeHello && t <= typeAck) || (t >= typeData && t <= typeNext)
 }
 
 // handleUnsequenced handles a frame without a sequence number. It ignores unknown types.
@@ -286,7 +294,8 @@ func (c *conn) handleUnsequenced(typ frameType, payload []byte) error {
 			return err
 		}
 		p.mu.Lock()
-		c.pong, c.pongDue = pong{ping: in, received: time.Now().UnixNano()}, true
+		c.pong = pong{ping: in, received: time.Now().UnixNano()}
+		c.pongDue = true
 		wake := c.wakeLocked()
 		p.mu.Unlock()
 		c.signal(wake)

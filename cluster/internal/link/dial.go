@@ -66,7 +66,8 @@ const (
 // direct connection come first, for as long as they fail quickly. The first round begins as soon
 // as the connection is late, because a handshake through the database takes five round trips.
 func (p *peer) dialLoop() {
-	refused, failures := 0, 0
+	refused := 0
+	failures := 0
 	// dials selects every third dial for the long timeout. Connect does not reset it, or frequent
 	// calls would prevent the long timeout from ever being used.
 	dials := 0
@@ -88,12 +89,15 @@ func (p *peer) dialLoop() {
 		p.mu.Lock()
 		needDial := !p.finished.Load() && !p.up && p.handshake == nil && (p.wanted || p.probesLeft > 0)
 		if p.dialNow {
-			p.dialNow, refused, failures = false, 0, 0
-			relay.backoff, relay.next = minRelayBackoff, time.Time{}
+			p.dialNow = false
+			refused = 0
+			failures = 0
+			relay.backoff = minRelayBackoff
+			relay.next = time.Time{}
 		}
 		short := p.shortConns
 		mustProbe := !p.wanted ||
-			p.connLost && p.lastVia == "" && !p.deathReported && !timedOut && failures < deathProbes
+			(p.connLost && p.lastVia == "" && !p.deathReported && !timedOut && failures < deathProbes)
 		upgradeDue := p.upgradeTimerLocked()
 		late := p.takeLateLocked() && p.up && p.wanted
 		p.mu.Unlock()
@@ -103,7 +107,8 @@ func (p *peer) dialLoop() {
 			continue
 		}
 		if !needDial {
-			dials, timedOut = 0, false
+			dials = 0
+			timedOut = false
 			select {
 			case <-p.dialWake:
 			case <-upgradeDue:
@@ -134,7 +139,8 @@ func (p *peer) dialLoop() {
 		if races && mustProbe {
 			timeout = probeTimeout
 		} else if races {
-			route, timeout = raced, longAttemptTimeout
+			route = raced
+			timeout = longAttemptTimeout
 		} else if p.m.cfg.Stretched {
 			timeout = stretch.Timeout
 		}
@@ -153,7 +159,8 @@ func (p *peer) dialLoop() {
 		p.mu.Lock()
 		p.probesLeft = max(0, p.probesLeft-1)
 		if p.connLost && refused >= deathRefusals && !p.finished.Load() {
-			p.deathReported, p.probesLeft = true, 0
+			p.deathReported = true
+			p.probesLeft = 0
 			p.m.queueEvent(p.m.cfg.OnDead, p.id)
 		}
 		probing := p.connLost && !p.deathReported && failures < deathProbes
@@ -162,7 +169,7 @@ func (p *peer) dialLoop() {
 		// connection because all members dial it together.
 		busy := p.stats.connections == 0 && !timedOut
 		tryRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow &&
-			(refused == 0 && !busy || failures > deathRefusals)
+			((refused == 0 && !busy) || failures > deathRefusals)
 		raceNext := races && route == direct && p.wanted // the probes do not delay the first race
 		p.mu.Unlock()
 		if failures == 1 || failures%64 == 0 {

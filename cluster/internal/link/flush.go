@@ -47,7 +47,7 @@ func (p *peer) flush(ctx context.Context, stalled time.Duration) error {
 			done = done && p.out[l].acked >= want[l]
 		}
 		quiet := time.Since(lastAck)
-		timedOut := quiet >= stalled || !p.up && quiet >= flushDownTimeout
+		timedOut := quiet >= stalled || (!p.up && quiet >= flushDownTimeout)
 		if done || timedOut || p.finished.Load() {
 			p.mu.Unlock()
 			if timedOut && !done {

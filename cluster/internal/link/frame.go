@@ -65,7 +65,10 @@ var (
 func putHeader(b []byte, h header, payload int) {
 	_ = b[headerSize-1]
 	binary.BigEndian.PutUint32(b, uint32(headerSize-4+payload))
-	b[4], b[5], b[6], b[7] = byte(h.typ), h.flags, byte(h.lane), 0
+	b[4] = byte(h.typ)
+	b[5] = h.flags
+	b[6] = byte(h.lane)
+	b[7] = 0
 	binary.BigEndian.PutUint64(b[8:], h.seq)
 }
 

@@ -311,7 +311,7 @@ func (p *peer) claimHandshake(a *attempt, h hello) (reason string) {
 	// connection, the peer recorded it before it could dial again, so any later HELLO names it as
 	// its last connection. If the peer dialed it, any later HELLO has a higher dial number.
 	if c := p.conn; c != nil && p.up {
-		if mine := c.id.dialer == p.m.cfg.Self; mine && h.last != c.id || !mine && h.number <= c.id.number {
+		if mine := c.id.dialer == p.m.cfg.Self; (mine && h.last != c.id) || (!mine && h.number <= c.id.number) {
 			p.mu.Unlock()
 			return "crossed"
 		}
@@ -359,8 +359,14 @@ func (p *peer) acceptHandshake(nc net.Conn, via string, a *attempt, in hello) (*
 
 func (p *peer) helloLocked() hello {
 	return hello{
-		min: OldestProtocol, max: p.m.cfg.Protocol, features: p.m.features(),
-		last: p.lastConn, id: p.m.cfg.Self, cluster: p.m.cfg.Cluster, session: p.session.number, to: p.id,
+		min:      OldestProtocol,
+		max:      p.m.cfg.Protocol,
+		features: p.m.features(),
+		last:     p.lastConn,
+		id:       p.m.cfg.Self,
+		cluster:  p.m.cfg.Cluster,
+		session:  p.session.number,
+		to:       p.id,
 	}
 }
 
@@ -437,14 +443,16 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	p.delivering.Add(1) // until c.run returns
 	// This process may have missed the peer's broadcasts if the peer's RESUME lacks flagIncluded,
 	// or if this is the first connection of a session that follows an earlier one.
-	if !a.included || p.session.number > 0 && p.lastConn.number == 0 {
+	if !a.included || (p.session.number > 0 && p.lastConn.number == 0) {
 		p.reportMissedBroadcasts()
 	}
 	c.pingLocked()
 	// Send an ACK at once. Credit that was freed during the handshake had no connection to be sent
 	// on, and a peer without credit sends nothing that would trigger another ACK.
 	c.ackDue = true
-	p.conn, p.lastConn, p.lastVia, p.features = c, c.id, c.via, c.features
+	p.conn, p.lastConn = c, c.id
+	p.lastVia = c.via
+	p.features = c.features
 	if c.via != "" {
 		p.upgradeAt = time.Now().Add(upgradeInterval)
 		if !p.upgradedAt.IsZero() && time.Since(p.upgradedAt) < flapWindow {
@@ -457,7 +465,9 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	} else if a.route == upgrade {
 		p.upgradedAt = time.Now()
 	}
-	p.connLost, p.deathReported, p.probesLeft = false, false, 0
+	p.connLost = false
+	p.deathReported = false
+	p.probesLeft = 0
 	p.setUpLocked(true)
 	p.mu.Unlock()
 	return nil

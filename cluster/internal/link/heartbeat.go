@@ -54,7 +54,8 @@ func (c *conn) beatLocked(force bool) bool {
 		c.unanswered++
 	}
 	if reads := p.reads.Load(); reads != c.reads {
-		c.reads, c.silent = reads, 0
+		c.reads = reads
+		c.silent = 0
 	}
 	if c.silent > 0 && c.silent == c.lateBeatsLocked() && c.via != ViaDatabase {
 		c.late = true
@@ -66,7 +67,7 @@ func (c *conn) beatLocked(force bool) bool {
 	}
 	// A response can wait behind data in a table whose writes are slowed down. The table ends a
 	// connection by itself if the peer stops reading.
-	if c.silent >= limit || c.unanswered >= unansweredBeats && c.via != ViaDatabase {
+	if c.silent >= limit || (c.unanswered >= unansweredBeats && c.via != ViaDatabase) {
 		p.setUpLocked(false)
 	}
 	if c.silent >= limit {
@@ -85,20 +86,25 @@ func (c *conn) lateBeatsLocked() int {
 // takeLateLocked reports whether the link's connection has become late since the last call.
 func (p *peer) takeLateLocked() (late bool) {
 	if c := p.conn; c != nil {
-		late, c.late = c.late, false
+		late = c.late
+		c.late = false
 	}
 	return late
 }
 
 // pingLocked schedules a ping and reports whether the writer must be signaled.
 func (c *conn) pingLocked() bool {
-	c.pingDue, c.awaiting = true, true
+	c.pingDue = true
+	c.awaiting = true
 	return c.wakeLocked()
 }
 
 // respondedLocked records proof that the connection works in both directions.
 func (c *conn) respondedLocked() {
-	c.awaiting, c.late, c.silent, c.unanswered = false, false, 0, 0
+	c.awaiting = false
+	c.late = false
+	c.silent = 0
+	c.unanswered = 0
 	c.p.responses++
 	c.p.cancelDialLocked(raced)
 	if c.p.conn == c && !c.p.up {

@@ -62,10 +62,15 @@ func New(cfg Config) (*Mesh, error) {
 		log = slog.Default()
 	}
 	m := &Mesh{
-		cfg: cfg, log: log, created: time.Now(),
-		running: make(chan struct{}), stopped: make(chan struct{}), eventWake: make(chan struct{}, 1),
-		sessions: make(map[string]session),
-		evicted:  make(map[string]struct{}), handshaking: make(map[net.Conn]struct{}),
+		cfg:         cfg,
+		log:         log,
+		created:     time.Now(),
+		running:     make(chan struct{}),
+		stopped:     make(chan struct{}),
+		eventWake:   make(chan struct{}, 1),
+		sessions:    make(map[string]session),
+		evicted:     make(map[string]struct{}),
+		handshaking: make(map[net.Conn]struct{}),
 	}
 	m.peers.Store(&map[string]*peer{})
 	return m, nil
@@ -239,7 +244,9 @@ func (m *Mesh) Connect(id string) {
 		return
 	}
 	p.mu.Lock()
-	p.wanted, p.dialNow, p.unreachable = true, true, false
+	p.wanted = true
+	p.dialNow = true
+	p.unreachable = false
 	p.mu.Unlock()
 	p.wakeDialer()
 }

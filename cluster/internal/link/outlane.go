@@ -107,7 +107,9 @@ func (o *outLane) allocFrame(n int) []byte {
 			o.retained += tail.waste
 		}
 		tail = chunks.Get().(*chunk)
-		tail.first, tail.next, tail.start = o.nextSeq, o.nextSeq, o.end
+		tail.first = o.nextSeq
+		tail.next = o.nextSeq
+		tail.start = o.end
 		o.chunks = append(o.chunks, tail)
 	}
 	at := len(tail.buf)
@@ -138,9 +140,11 @@ type fragmenter struct {
 
 // appendFragment queues the next fragment of a large payload and reports whether more remain.
 func (o *outLane) appendFragment(c *fragmenter) bool {
-	typ, prefix := typeNext, 0
+	typ := typeNext
+	prefix := 0
 	if !c.begun {
-		typ, prefix = typeFirst, 4
+		typ = typeFirst
+		prefix = 4
 	}
 	n := min(c.remaining, maxWhole-prefix)
 	seq := o.nextSeq
@@ -149,7 +153,8 @@ func (o *outLane) appendFragment(c *fragmenter) bool {
 	b = b[headerSize:]
 	if !c.begun {
 		binary.BigEndian.PutUint32(b, uint32(c.remaining))
-		b, c.begun = b[4:], true
+		b = b[4:]
+		c.begun = true
 	}
 	c.remaining -= n
 	for len(b) > 0 {
@@ -182,7 +187,8 @@ func (o *outLane) gather(bufs [][]byte, pinned []*chunk, quantum int) ([][]byte,
 		if end < len(c.buf) || o.sendChunk == len(o.chunks)-1 {
 			break
 		}
-		o.sendChunk, o.sendAt = o.sendChunk+1, 0
+		o.sendChunk = o.sendChunk + 1
+		o.sendAt = 0
 	}
 	return bufs, pinned
 }
@@ -200,12 +206,14 @@ func (o *outLane) sendable() bool {
 	if o.sendChunk >= len(o.chunks) {
 		return false
 	}
-	c, at := o.chunks[o.sendChunk], o.sendAt
+	c := o.chunks[o.sendChunk]
+	at := o.sendAt
 	if at == len(c.buf) {
 		if o.sendChunk == len(o.chunks)-1 {
 			return false
 		}
-		c, at = o.chunks[o.sendChunk+1], 0
+		c = o.chunks[o.sendChunk+1]
+		at = 0
 	}
 	return c.endWithin(at, o.sendLimit()) > at
 }
@@ -230,7 +238,8 @@ func (o *outLane) ack(seq uint64) int {
 		return 0
 	}
 	o.acked = seq
-	freed, n := 0, 0
+	freed := 0
+	n := 0
 	for n < len(o.chunks) && o.chunks[n].next <= seq+1 {
 		freed += len(o.chunks[n].buf) + o.chunks[n].waste
 		o.chunks[n].free()
@@ -246,7 +255,8 @@ func (o *outLane) ack(seq uint64) int {
 		o.chunks = o.chunks[n:]
 	}
 	if o.sendChunk < n {
-		o.sendChunk, o.sendAt = 0, 0
+		o.sendChunk = 0
+		o.sendAt = 0
 	} else {
 		o.sendChunk -= n
 	}
@@ -262,7 +272,8 @@ func (o *outLane) canResumeAt(expect uint64) bool { return expect > o.acked && e
 // rewind moves the send position to the frame with the sequence expect, which must satisfy
 // canResumeAt. It returns the number of bytes that will be retransmitted.
 func (o *outLane) rewind(expect uint64) (retransmittedBytes uint64) {
-	o.sendChunk, o.sendAt = 0, 0
+	o.sendChunk = 0
+	o.sendAt = 0
 	for i, c := range o.chunks {
 		if expect >= c.next && i < len(o.chunks)-1 {
 			continue
@@ -271,7 +282,8 @@ func (o *outLane) rewind(expect uint64) (retransmittedBytes uint64) {
 		for seq := c.first; seq < expect && at < len(c.buf); seq++ {
 			at += 4 + int(binary.BigEndian.Uint32(c.buf[at:]))
 		}
-		o.sendChunk, o.sendAt = i, at
+		o.sendChunk = i
+		o.sendAt = at
 		if from := c.start + uint64(at); from < o.sent {
 			retransmittedBytes = o.sent - from
 		}
@@ -285,5 +297,8 @@ func (o *outLane) drop() {
 	for _, c := range o.chunks {
 		c.free()
 	}
-	o.chunks, o.sendChunk, o.sendAt, o.retained = nil, 0, 0, 0
+	o.chunks = nil
+	o.sendChunk = 0
+	o.sendAt = 0
+	o.retained = 0
 }

@@ -40,7 +40,8 @@ func (p *peer) paceLocked(ctx context.Context, o *outLane) {
 		}
 		caughtUp := o.pace.caughtUp
 		p.mu.Unlock()
-		timedOut, ended := false, false
+		timedOut := false
+		ended := false
 		select {
 		case <-caughtUp:
 		case <-p.done:

@@ -70,7 +70,8 @@ type peer struct {
 
 func newPeer(m *Mesh, id string) *peer {
 	p := &peer{m: m, id: id, done: make(chan struct{}), dialWake: make(chan struct{}, 1)}
-	p.session, p.interrupt = m.sessions[id], make(chan struct{})
+	p.session = m.sessions[id]
+	p.interrupt = make(chan struct{})
 	for l := range lanes {
 		p.out[l] = newOutLane(l)
 		p.recv[l].next = 1
@@ -123,8 +124,10 @@ func (p *peer) finish(reason finishReason) {
 	p.finished.Store(true)
 	p.meshClosed = reason == meshStopped
 	close(p.done)
-	c, a := p.conn, p.handshake
-	p.conn, p.up = nil, false
+	c := p.conn
+	a := p.handshake
+	p.conn = nil
+	p.up = false
 	for l := range p.out {
 		p.out[l].drop()
 	}
@@ -144,7 +147,8 @@ func (p *peer) setUpLocked(up bool) {
 		return
 	}
 	if p.up = up; up {
-		p.unreachable, p.suspended = false, false
+		p.unreachable = false
+		p.suspended = false
 		p.m.queueEvent(p.m.cfg.OnUp, p.id)
 		p.cancelDialLocked(relayed) // the silent connection works again
 	} else {
@@ -184,7 +188,9 @@ func (p *peer) connEnded(c *conn) {
 // the peer has died.
 func (p *peer) markConnLostLocked() {
 	p.setUpLocked(false)
-	p.connLost, p.dialNow, p.probesLeft = true, true, deathProbes
+	p.connLost = true
+	p.dialNow = true
+	p.probesLeft = deathProbes
 	p.wakeDialer()
 }
 

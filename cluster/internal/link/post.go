@@ -71,7 +71,7 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	size := headerSize + n
 	o := &p.out[lane]
 	p.mu.Lock()
-	if wait && p.mustPaceLocked(o) || n > maxWhole || p.postTopicDisabled.Load() || p.suspended || p.finished.Load() || o.busy || len(o.queue) > 0 || !p.hasRoomLocked(o, size) {
+	if (wait && p.mustPaceLocked(o)) || n > maxWhole || p.postTopicDisabled.Load() || p.suspended || p.finished.Load() || o.busy || len(o.queue) > 0 || !p.hasRoomLocked(o, size) {
 		p.mu.Unlock()
 		return false
 	}
@@ -79,7 +79,8 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	seq := o.nextSeq
 	b := o.allocFrame(size)
 	putHeader(b, header{typeData, flagCritical | flagSequenced, lane, seq}, n)
-	b[headerSize], b[headerSize+1] = kind, byte(len(topic))
+	b[headerSize] = kind
+	b[headerSize+1] = byte(len(topic))
 	b = b[headerSize+2:]
 	copy(b[copy(b, topic):], body)
 	c := p.conn
@@ -206,6 +207,7 @@ func (p *peer) grantLaneLocked(o *outLane) {
 		p.reserveLocked(o, w.size)
 	}
 	o.queue = o.queue[1:]
-	w.granted, o.busy = true, true
+	w.granted = true
+	o.busy = true
 	close(w.ready)
 }

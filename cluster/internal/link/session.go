@@ -126,9 +126,14 @@ func (m *Mesh) endSession(p *peer, next uint64, replace bool) {
 	if replace {
 		q := newPeer(m, p.id)
 		p.mu.Lock()
-		q.wanted, q.features, q.stats = p.wanted, p.features, p.stats
+		q.wanted = p.wanted
+		q.features = p.features
+		q.stats = p.stats
 		p.mu.Unlock()
-		q.suspended, q.unreachable, q.connLost, q.deathReported = true, true, true, true
+		q.suspended = true
+		q.unreachable = true
+		q.connLost = true
+		q.deathReported = true
 		peers[p.id] = q
 		if m.started {
 			defer q.start()

@@ -26,8 +26,11 @@ func (m *Mesh) Stats() Stats {
 	for id, p := range *m.peers.Load() {
 		p.mu.Lock()
 		ps := PeerStats{
-			Up: p.up, Connections: p.stats.connections, RepeatedBytes: p.stats.retransmittedBytes,
-			Retained: p.retainedLocked(), Backpressure: p.stats.backpressure,
+			Up:            p.up,
+			Connections:   p.stats.connections,
+			RepeatedBytes: p.stats.retransmittedBytes,
+			Retained:      p.retainedLocked(),
+			Backpressure:  p.stats.backpressure,
 		}
 		ps.Database = p.up && p.conn != nil && p.conn.via == ViaDatabase
 		for l := range lanes {
@@ -35,7 +38,8 @@ func (m *Mesh) Stats() Stats {
 			ps.RecvBytes += p.recv[l].bytes
 		}
 		best, _ := p.clock.best()
-		ps.RTT, ps.Offset = best.rtt, best.offset
+		ps.RTT = best.rtt
+		ps.Offset = best.offset
 		p.mu.Unlock()
 		s.Peers[id] = ps
 	}

@@ -26,7 +26,7 @@ func (t *Table) BeginDeathCheck(id string, now time.Time) bool {
 	if e == nil || id == t.self || e.Linked || e.Left || e.Dead || e.Excused || e.deathCheck == verifying {
 		return false
 	}
-	if e.deathCheck == refuted && e.silence < t.cfg.Fail+downPingInterval || now.Sub(e.renewed) < RenewalValidity {
+	if (e.deathCheck == refuted && e.silence < t.cfg.Fail+downPingInterval) || now.Sub(e.renewed) < RenewalValidity {
 		return false
 	}
 	e.deathCheck = verifying
@@ -51,13 +51,16 @@ func (t *Table) Refute(id string, now time.Time) {
 		return
 	}
 	if e.Dead {
-		e.Dead, e.Failed, e.Cause = false, true, "it is running but has no connection to this node"
+		e.Dead = false
+		e.Failed = true
+		e.Cause = "it is running but has no connection to this node"
 	}
 	if e.deathCheck == verifying || e.Failed {
 		e.deathCheck = refuted
 	}
 	t.setForgotten(e, false)
-	e.Seen, e.silence = now, 0
+	e.Seen = now
+	e.silence = 0
 }
 
 // Renewed records that the discovery row of a member advanced after the given time.
@@ -70,11 +73,13 @@ func (t *Table) Renewed(id string, after, now time.Time) {
 
 // MarkDead marks a member as dead without verification.
 func (t *Table) MarkDead(id, cause string, now time.Time) {
-	if id == t.self || t.members[id] == nil && len(t.members) >= maxReported {
+	if id == t.self || (t.members[id] == nil && len(t.members) >= maxReported) {
 		return
 	}
 	if e := t.getOrAdd(id, now); !e.Left && !e.Dead {
-		e.Dead, e.Cause, e.deathCheck = true, cause, unchecked
+		e.Dead = true
+		e.Cause = cause
+		e.deathCheck = unchecked
 		e.Left = !e.leftAt.IsZero()
 	}
 }
@@ -90,7 +95,8 @@ func (t *Table) Forget(id string, now time.Time) {
 
 func (t *Table) setForgotten(e *Member, forgotten bool) {
 	if e.Forgotten != forgotten {
-		e.Forgotten, e.Removed = forgotten, false
+		e.Forgotten = forgotten
+		e.Removed = false
 		t.changed = append(t.changed, e.ID)
 	}
 }
@@ -115,7 +121,8 @@ func (t *Table) Replaced() map[string]bool {
 		}
 	}
 	slices.SortFunc(all, func(a, b *Member) int { return strings.Compare(a.ID, b.ID) })
-	replaced, used := map[string]bool{}, map[string]bool{}
+	replaced := map[string]bool{}
+	used := map[string]bool{}
 	match := func(succeeds func(e, o *Member) bool) {
 		for _, e := range all {
 			if !e.Down() || e.Forgotten || replaced[e.ID] {
@@ -129,7 +136,7 @@ func (t *Table) Replaced() map[string]bool {
 	match(func(e, o *Member) bool { return e.Addr != "" && o.Addr == e.Addr && (o.InView || o.ID > e.ID) })
 	match(func(e, o *Member) bool {
 		// A successor has the lower ID if the member's clock was far ahead.
-		younger := o.ID > e.ID || o.InView && e.authenticated && o.First.After(e.active)
+		younger := o.ID > e.ID || (o.InView && e.authenticated && o.First.After(e.active))
 		return !used[o.ID] && younger && o.ID != t.self && e.Info != nil && o.Info != nil &&
 			o.Info.Name == e.Info.Name && !o.First.Before(e.active.Add(-t.cfg.Fail))
 	})

@@ -42,14 +42,16 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 	before, after := t.neighbors()
 	var suspects []*Member
 	for id, e := range t.members {
-		if id == t.self || e.Left || e.Dead && e.Forgotten {
+		if id == t.self || e.Left || (e.Dead && e.Forgotten) {
 			continue
 		}
-		wasSilence, wasUnresponsive := e.silence, e.unresponsive
+		wasSilence := e.silence
+		wasUnresponsive := e.unresponsive
 		e.Watched = t.watchAllLeft > 0 || id == before || id == after || !e.InView || !e.Linked
 		e.observe(now, elapsed, activity(id))
 		if t.exempt(e) {
-			e.silence, e.unresponsive = 0, 0
+			e.silence = 0
+			e.unresponsive = 0
 		}
 		if e.Down() {
 			if e.unresponsive/downPingInterval != wasUnresponsive/downPingInterval {
@@ -59,10 +61,10 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 		}
 		to, wasOverdue := t.Timeouts(e), e.overdue
 		e.overdue = e.unresponsive >= to.Query
-		if e.silence >= to.Ping || !e.InView && wasSilence == 0 {
+		if e.silence >= to.Ping || (!e.InView && wasSilence == 0) {
 			ping = append(ping, id)
 		}
-		if e.silence >= to.Query || e.InView && e.overdue && !wasOverdue {
+		if e.silence >= to.Query || (e.InView && e.overdue && !wasOverdue) {
 			suspects = append(suspects, e)
 		}
 	}
@@ -90,9 +92,11 @@ func (e *Member) observe(now time.Time, elapsed time.Duration, a Activity) {
 	}
 	idle := !e.Watched && !a.Overdue
 	if idle || a.Datagrams > was.Datagrams || a.Reads > was.Reads {
-		e.silence, e.agreeing, e.active = 0, nil, now
+		e.silence = 0
+		e.agreeing = nil
+		e.active = now
 	}
-	if idle || e.Linked && a.Responses > was.Responses {
+	if idle || (e.Linked && a.Responses > was.Responses) {
 		e.restore()
 	}
 }
@@ -124,7 +128,9 @@ func (t *Table) watchAll(suspects []string) {
 		if slices.Contains(suspects, id) {
 			assumed = t.cfg.Query
 		}
-		e.Watched, e.silence, e.unresponsive = true, max(e.silence, assumed), max(e.unresponsive, assumed)
+		e.Watched = true
+		e.silence = max(e.silence, assumed)
+		e.unresponsive = max(e.unresponsive, assumed)
 		e.overdue = e.unresponsive >= t.Timeouts(e).Query
 	}
 }
@@ -144,7 +150,7 @@ func (t *Table) failureCause(e *Member) string {
 	to := t.Timeouts(e)
 	if e.silence >= to.Fail {
 		disagrees := func(id string) bool { return !slices.Contains(e.agreeing, id) }
-		if e.GossipFailed && !e.Linked || !slices.ContainsFunc(t.Witnesses(e.ID), disagrees) {
+		if (e.GossipFailed && !e.Linked) || !slices.ContainsFunc(t.Witnesses(e.ID), disagrees) {
 			return "it does not respond"
 		}
 	}

@@ -71,9 +71,16 @@ func (e Member) OnlyReported() bool { return e.Left && e.Info == nil && e.Addr =
 
 // restore clears every verdict about a member whose link works.
 func (e *Member) restore() {
-	e.Dead, e.Failed, e.Forgotten, e.Removed, e.Cause = false, false, false, false, ""
-	e.silence, e.unresponsive, e.agreeing = 0, 0, nil
-	e.deathCheck, e.renewed = unchecked, time.Time{}
+	e.Dead = false
+	e.Failed = false
+	e.Forgotten = false
+	e.Removed = false
+	e.Cause = ""
+	e.silence = 0
+	e.unresponsive = 0
+	e.agreeing = nil
+	e.deathCheck = unchecked
+	e.renewed = time.Time{}
 }
 
 // Unresponsive returns for how long the member's link has been waiting for a response.

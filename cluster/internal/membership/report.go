@@ -8,7 +8,7 @@ const maxReported = 8192 // the table size above which reports add no members
 // from the leave, so that the report does not circulate indefinitely.
 func (t *Table) ReportLeft(id string, ago time.Duration, now time.Time) {
 	e := t.members[id]
-	if ago < 0 || ago > Retention || id == t.self || e != nil && e.Left || e == nil && len(t.members) >= maxReported {
+	if ago < 0 || ago > Retention || id == t.self || (e != nil && e.Left) || (e == nil && len(t.members) >= maxReported) {
 		return
 	}
 	e = t.getOrAdd(id, now)
@@ -16,7 +16,8 @@ func (t *Table) ReportLeft(id string, ago time.Duration, now time.Time) {
 	if e.Linked {
 		return // The link may be stale. MarkDead applies the report in that case.
 	}
-	e.Left, e.InGossip = true, false
+	e.Left = true
+	e.InGossip = false
 	if e.Info == nil {
 		e.Seen = e.leftAt
 	}
@@ -25,8 +26,12 @@ func (t *Table) ReportLeft(id string, ago time.Duration, now time.Time) {
 // ReportEviction records that a member refuses this node permanently.
 func (t *Table) ReportEviction(by string, now time.Time) {
 	if e := t.getOrAdd(by, now); !e.Left && by != t.self {
-		e.authenticated, e.Dead, e.Failed = true, false, true
-		e.Evicted, e.Seen, e.Cause = now, now, "it has evicted this node"
+		e.authenticated = true
+		e.Dead = false
+		e.Failed = true
+		e.Evicted = now
+		e.Seen = now
+		e.Cause = "it has evicted this node"
 	}
 }
 

@@ -45,8 +45,10 @@ type Table struct {
 func New(self *Info, cfg Config, now time.Time) *Table {
 	t := &Table{cfg: cfg, self: self.ID, members: map[string]*Member{}, view: []string{self.ID}}
 	e := t.getOrAdd(self.ID, now)
-	e.InGossip, e.Joined, e.Info, e.Addr, e.Seen = true, now, self, self.Addr, now
-	e.State, e.InView = Alive, true
+	e.InGossip, e.Joined, e.Info, e.Addr = true, now, self, self.Addr
+	e.Seen = now
+	e.State = Alive
+	e.InView = true
 	return t
 }
 
@@ -63,13 +65,15 @@ func (t *Table) GossipJoin(id, addr string, now time.Time) {
 	if e.GossipFailed {
 		t.setForgotten(e, false)
 	}
-	e.InGossip, e.GossipFailed, e.Addr, e.Seen = true, false, cmp.Or(e.Addr, addr), now
+	e.InGossip, e.GossipFailed, e.Addr = true, false, cmp.Or(e.Addr, addr)
+	e.Seen = now
 }
 
 // GossipLeave records that gossip no longer lists a process.
 func (t *Table) GossipLeave(id string) {
 	if e := t.members[id]; e != nil && id != t.self {
-		e.InGossip, e.GossipFailed = false, true
+		e.InGossip = false
+		e.GossipFailed = true
 	}
 }
 
@@ -82,25 +86,33 @@ func (t *Table) Handshake(id string, now time.Time) {
 // LinkUp records that the link to a process works. It brings back a failed or dead member.
 func (t *Table) LinkUp(id string, now time.Time) {
 	e := t.getOrAdd(id, now)
-	e.authenticated, e.Linked, e.LinkChanged, e.Seen, e.active = true, true, now, now, now
+	e.authenticated = true
+	e.Linked = true
+	e.LinkChanged = now
+	e.Seen = now
+	e.active = now
 	e.restore()
 }
 
 // LinkDown records that the link to a process has ended or stalled.
 func (t *Table) LinkDown(id string, now time.Time) {
 	if e := t.members[id]; e != nil && e.Linked {
-		e.Linked, e.Relay, e.LinkChanged, e.Seen = false, "", now, now
+		e.Linked = false
+		e.Relay = ""
+		e.LinkChanged = now
+		e.Seen = now
 	}
 }
 
 // SetInfo records the Info that a peer has sent on its link, unless a newer one is known.
 func (t *Table) SetInfo(in *Info, now time.Time) {
 	e := t.getOrAdd(in.ID, now)
-	if in.ID == t.self || e.Info != nil && in.Revision < e.Info.Revision {
+	if in.ID == t.self || (e.Info != nil && in.Revision < e.Info.Revision) {
 		return
 	}
 	if e.Info == nil {
-		e.silence, e.agreeing = 0, nil // its timeouts shrink before the next tick counts this traffic
+		e.silence = 0
+		e.agreeing = nil // its timeouts shrink before the next tick counts this traffic
 	}
 	e.Info, e.Seen, e.Addr = in, now, cmp.Or(in.Addr, e.Addr)
 	e.Left = e.Left || in.Left
@@ -110,9 +122,12 @@ func (t *Table) SetInfo(in *Info, now time.Time) {
 // Resume records that this process was paused until now. Silence during the pause is discarded,
 // and no member is failed during the grace period.
 func (t *Table) Resume(now time.Time, grace time.Duration) {
-	t.resumed, t.graceEnd = now, now.Add(grace)
+	t.resumed = now
+	t.graceEnd = now.Add(grace)
 	for _, e := range t.members {
-		e.silence, e.unresponsive, e.agreeing = 0, 0, nil
+		e.silence = 0
+		e.unresponsive = 0
+		e.agreeing = nil
 		if e.deathCheck == verifying {
 			e.deathCheck = unchecked
 		}
@@ -126,7 +141,8 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 		if id != t.self && !e.Left {
 			t.applyTimeouts(e, now)
 		}
-		was, inView := e.State, e.InView
+		was := e.State
+		inView := e.InView
 		if e.State = t.state(e, now); e.State != was {
 			e.Since = now
 			if e.Left && !e.leftAt.IsZero() {
@@ -139,7 +155,7 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 				t.crashes++
 			}
 		}
-		e.Excluded = e.Excluded || t.settled && !(Present(was) && Present(e.State))
+		e.Excluded = e.Excluded || (t.settled && !(Present(was) && Present(e.State)))
 		// A joining member waits for its Info, so that its tags are known when it enters the view.
 		waited := !t.cfg.RequireLink && !t.exempt(e) && e.activity.Datagrams > 0 &&
 			now.Sub(e.First) >= joinGrace
@@ -162,7 +178,8 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 		}
 	}
 	slices.Sort(t.view)
-	changed, t.changed = t.changed, nil
+	changed = t.changed
+	t.changed = nil
 	slices.Sort(changed)
 	return slices.Compact(changed)
 }
@@ -213,7 +230,7 @@ func (t *Table) state(e *Member, now time.Time) string {
 
 // exempt reports whether Config.Stretched suspends the timeouts of a member.
 func (t *Table) exempt(e *Member) bool {
-	return t.cfg.Stretched && (e.Linked || e.LinkChanged.IsZero() && !e.GossipFailed && !e.Down())
+	return t.cfg.Stretched && (e.Linked || (e.LinkChanged.IsZero() && !e.GossipFailed && !e.Down()))
 }
 
 // Alive returns a sorted copy of the view, or nil before Settle.

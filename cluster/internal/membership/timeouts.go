@@ -30,16 +30,19 @@ func (t *Table) SetOwnDelay(delay time.Duration) { t.ownDelay = delay }
 // This node must doubt its own authority after the configured Query, because a peer may find the
 // database faster and fail it after the configured Fail.
 func (t *Table) Timeouts(e *Member) Timeouts {
-	to, trip := t.cfg.Timeouts, e.roundTrip
+	to := t.cfg.Timeouts
+	trip := e.roundTrip
 	to.Fail += t.ownDelay
 	to.Link += t.ownDelay
-	if trip == 0 || !e.Database && !hostaddr.IsPlaceholder(e.Addr) && !hostaddr.IsPlaceholder(t.members[t.self].Addr) {
+	if trip == 0 || (!e.Database && !hostaddr.IsPlaceholder(e.Addr) && !hostaddr.IsPlaceholder(t.members[t.self].Addr)) {
 		return to
 	}
 	to.Link = max(to.Link, to.Link/2+roundTripsPerLink*trip)
 	if e.Info == nil {
 		trip *= 2 // it sends no heartbeats yet, and a ping needs a channel first
 	}
-	to.Ping, to.Query, to.Fail = max(to.Ping, to.Ping/2+trip), max(to.Query, to.Query/2+trip), max(to.Fail, to.Fail/2+trip)
+	to.Ping = max(to.Ping, to.Ping/2+trip)
+	to.Query = max(to.Query, to.Query/2+trip)
+	to.Fail = max(to.Fail, to.Fail/2+trip)
 	return to
 }

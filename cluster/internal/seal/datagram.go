@@ -222,10 +222,12 @@ func (d *Datagrams) acceptSequence(sender string, salt [saltSize]byte, seq uint6
 }
 
 func (d *Datagrams) dropOldestLocked() {
-	oldest, at := "", time.Now()
+	oldest := ""
+	at := time.Now()
 	for id, st := range d.senders {
 		if oldest == "" || st.last.Before(at) {
-			oldest, at = id, st.last
+			oldest = id
+			at = st.last
 		}
 	}
 	delete(d.senders, oldest)

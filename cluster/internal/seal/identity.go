@@ -80,8 +80,10 @@ func (id *Identity) verifyChain(state tls.ConnectionState, at time.Time) error {
 // the given time.
 func (id *Identity) chains(presented []*x509.Certificate, at time.Time) ([][]*x509.Certificate, error) {
 	opts := x509.VerifyOptions{
-		Roots: id.Roots(), Intermediates: x509.NewCertPool(), CurrentTime: at,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, // a node is both client and server
+		Roots:         id.Roots(),
+		Intermediates: x509.NewCertPool(),
+		CurrentTime:   at,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, // a node is both client and server
 	}
 	for _, c := range presented[1:] {
 		opts.Intermediates.AddCert(c)
@@ -102,9 +104,11 @@ func (id *Identity) verifyName(cert *x509.Certificate, name string) error {
 		uris = append(uris, u.String())
 	}
 	for _, pattern := range id.Names {
-		names, matches := cert.DNSNames, matchesDNS
+		names := cert.DNSNames
+		matches := matchesDNS
 		if strings.Contains(pattern, ":") {
-			names, matches = uris, matchesURI
+			names = uris
+			matches = matchesURI
 		}
 		if slices.ContainsFunc(names, func(name string) bool { return matches(pattern, name) }) {
 			return nil
@@ -116,7 +120,8 @@ func (id *Identity) verifyName(cert *x509.Certificate, name string) error {
 
 // matchesDNS reports whether name equals pattern, or is below a pattern that begins with "*.".
 func matchesDNS(pattern, name string) bool {
-	pattern, name = strings.ToLower(pattern), strings.ToLower(name)
+	pattern = strings.ToLower(pattern)
+	name = strings.ToLower(name)
 	if below, ok := strings.CutPrefix(pattern, "*"); ok && strings.HasPrefix(below, ".") {
 		return strings.HasSuffix(name, below) && len(name) > len(below)
 	}

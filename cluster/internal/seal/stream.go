@@ -242,7 +242,8 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if _, err := io.ReadFull(tc, n[:]); err != nil {
 		return nil, err
 	}
-	count, isNamed := n[0]&^flagNamed, n[0]&flagNamed != 0
+	count := n[0] &^ flagNamed
+	isNamed := n[0]&flagNamed != 0
 	switch {
 	case n[0] == 0:
 		return nil, fmt.Errorf("%w: the peer at %v refused this node's certificate", ErrCertificate, conn.RemoteAddr())
@@ -268,7 +269,8 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 			}
 		}
 	}
-	status, mutual := byte(statusOK), s.usesCertificates(isNamed)
+	status := byte(statusOK)
+	mutual := s.usesCertificates(isNamed)
 	switch {
 	case common == nil: // reveal nothing else, not even the cluster name
 		tc.Write(append([]byte(streamMagic), 0, statusKey))
@@ -331,7 +333,7 @@ func (s *Streams) plainClient(conn net.Conn) error {
 	}
 	status, cluster, err := readStatus(conn)
 	switch {
-	case errors.Is(err, ErrFormat) || err == nil && status == statusPlain:
+	case errors.Is(err, ErrFormat) || (err == nil && status == statusPlain):
 		return fmt.Errorf("%w: this process runs without keys, the peer with (or it is another program)", ErrKey)
 	case err != nil:
 		return err

@@ -80,7 +80,8 @@ func (c *channel) backlog() (streams, bytes int) {
 	}
 	for _, s := range c.streams {
 		if n := s.out.Len(); n > 0 {
-			streams, bytes = streams+1, bytes+n
+			streams = streams + 1
+			bytes = bytes + n
 		}
 	}
 	return streams, bytes
@@ -88,11 +89,11 @@ func (c *channel) backlog() (streams, bytes int) {
 
 // due reports whether the channel has something to send.
 func (c *channel) due(now time.Time) bool {
-	if c.openingDue || len(c.loose) > 0 || !c.ackBy.IsZero() && !now.Before(c.ackBy) {
+	if c.openingDue || len(c.loose) > 0 || (!c.ackBy.IsZero() && !now.Before(c.ackBy)) {
 		return true
 	}
 	for _, s := range c.streams {
-		if s.out.Len() > 0 && c.inFlight < window || s.out.Len() == 0 && s.closed {
+		if (s.out.Len() > 0 && c.inFlight < window) || (s.out.Len() == 0 && s.closed) {
 			return true
 		}
 	}
@@ -104,7 +105,8 @@ func (c *channel) due(now time.Time) bool {
 func (c *channel) nextRow(flags byte, share int, now time.Time) (r row, ok bool) {
 	b := encodeHeader(flags, c.read)
 	header := len(b)
-	b, c.loose = append(b, c.loose...), nil
+	b = append(b, c.loose...)
+	c.loose = nil
 	if c.inFlight >= window {
 		share = 0
 	}

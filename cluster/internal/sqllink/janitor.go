@@ -45,7 +45,8 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 	var written uint64 // the counter's value at the last measurement
 	tooLarge := false
 	for backoff.Sleep(ctx, janitorTick) == nil {
-		now, total := time.Now(), j.table.counters.writtenBytes.Load()
+		now := time.Now()
+		total := j.table.counters.writtenBytes.Load()
 		if now.Sub(swept) >= sweepInterval {
 			swept = now
 			if _, err := connbudget.Await(ctx, janitorTimeout, j.sweep); err != nil {
@@ -56,7 +57,8 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 		if !vacuum && total-written < j.vacuumBytes()/16 && (!tooLarge || now.Sub(measured) < retryInterval) {
 			continue
 		}
-		written, measured = total, now
+		written = total
+		measured = now
 		size, err := j.measure(ctx, vacuum)
 		if err != nil {
 			j.log.Debug("the table of links was not measured", "err", err)

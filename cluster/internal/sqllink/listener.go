@@ -51,7 +51,8 @@ func (e *Endpoint) runListener(ctx context.Context, d dialect.Dialect) {
 		case ctx.Err() != nil:
 			return
 		case worked:
-			mailbox, failures = e.mailbox, 0
+			mailbox = e.mailbox
+			failures = 0
 		default:
 			failures++
 			e.setListenerError(err)
@@ -70,7 +71,8 @@ func (e *Endpoint) listenOnce(ctx context.Context, mailbox int64) (worked bool, 
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	own := notification{mailbox, rand.Text()}
-	ready, arrived := make(chan struct{}, 1), make(chan struct{}, 1)
+	ready := make(chan struct{}, 1)
+	arrived := make(chan struct{}, 1)
 	notified := func(payload string) {
 		if payload == own.payload {
 			wake.Send(arrived)

@@ -88,7 +88,7 @@ func (e *Endpoint) setListening(listening bool) {
 	defer e.mu.Unlock()
 	e.listening.Store(listening)
 	for _, c := range e.channels {
-		c.openingDue = c.openingDue || listening && !c.open
+		c.openingDue = c.openingDue || (listening && !c.open)
 	}
 	wake.Send(e.notified)
 }

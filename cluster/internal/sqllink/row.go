@@ -103,13 +103,15 @@ func parseMessage(b []byte) (m message, err error) {
 	m.ack = int64(number())
 	for err == nil && len(b) > 0 {
 		var f frame
-		f.kind, b = b[0], b[1:]
+		f.kind = b[0]
+		b = b[1:]
 		f.stream = number()
 		size := number()
 		if size > uint64(len(b)) {
 			return m, errFormat
 		}
-		f.data, b = b[:size], b[size:]
+		f.data = b[:size]
+		b = b[size:]
 		m.frames = append(m.frames, f)
 	}
 	return m, err

@@ -24,7 +24,7 @@ func (t *table) reserve(ctx context.Context) (release func()) {
 		return nil
 	}
 	connbudget.Measure(ctx, t.db)
-	if size := connbudget.Size(t.db); ctx.Err() != nil || size > 0 && size < minPoolSize {
+	if size := connbudget.Size(t.db); ctx.Err() != nil || (size > 0 && size < minPoolSize) {
 		return nil
 	}
 	release, _ = connbudget.Reserve(t.db)

@@ -17,7 +17,8 @@ import (
 // A datagram goes through the table if its address is an Addr, if either process has no port, or
 // if a stream to that process goes through the table. Otherwise it goes to the socket.
 func (e *Endpoint) Sockets(ln net.Listener, pc net.PacketConn) (net.Listener, net.PacketConn) {
-	l, p := &streamListener{e: e, socket: ln, errs: make(chan error)}, &packetConn{e: e, socket: pc}
+	l := &streamListener{e: e, socket: ln, errs: make(chan error)}
+	p := &packetConn{e: e, socket: pc}
 	if ln != nil {
 		e.wg.Go(l.forward)
 		e.wg.Go(p.forward)
@@ -30,7 +31,8 @@ func (e *Endpoint) Sockets(ln net.Listener, pc net.PacketConn) (net.Listener, ne
 		e.Close()
 		return nil
 	}
-	l.close, p.close = closeAll, closeAll
+	l.close = closeAll
+	p.close = closeAll
 	return l, p
 }
 
@@ -44,7 +46,8 @@ type streamListener struct {
 func (l *streamListener) forward() {
 	for {
 		c, err := l.socket.Accept()
-		conns, errs := l.e.accepted, l.errs
+		conns := l.e.accepted
+		errs := l.errs
 		if err != nil {
 			conns = nil
 		} else {

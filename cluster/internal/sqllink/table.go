@@ -114,7 +114,8 @@ func (t *table) statement(size int) *statement {
 func (s *statement) add(text string, values ...any) *statement {
 	for _, v := range values {
 		before, after, _ := strings.Cut(text, "?")
-		s.text, text = append(s.text, before...), after
+		s.text = append(s.text, before...)
+		text = after
 		switch n, isNumber := v.(int64); {
 		case s.dialect == dialect.Postgres && !s.literals:
 			s.args = append(s.args, v)

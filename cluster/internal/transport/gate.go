@@ -35,7 +35,8 @@ func (g *gate) enter(c net.Conn) (leave func()) {
 	}
 	_ = c.SetDeadline(time.Now().Add(AdmitTimeout))
 	g.mu.Lock()
-	same, first := 0, -1
+	same := 0
+	first := -1
 	for i, s := range g.waiting {
 		if s.host == host {
 			if same++; first < 0 {

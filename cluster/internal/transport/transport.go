@@ -119,9 +119,16 @@ func New(cfg Config, ln net.Listener, pc net.PacketConn) (*Transport, error) {
 	streams.WithIdentity(cfg.Identity)
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Transport{
-		cfg: cfg, streams: streams, ln: ln, pc: pc, ctx: ctx, cancel: cancel,
-		packets: make(chan *memberlist.Packet, 1024), gossip: make(chan net.Conn, 16),
-		conns: map[net.Conn]struct{}{}, received: map[string]uint64{},
+		cfg:      cfg,
+		streams:  streams,
+		ln:       ln,
+		pc:       pc,
+		ctx:      ctx,
+		cancel:   cancel,
+		packets:  make(chan *memberlist.Packet, 1024),
+		gossip:   make(chan net.Conn, 16),
+		conns:    map[net.Conn]struct{}{},
+		received: map[string]uint64{},
 	}, nil
 }
 

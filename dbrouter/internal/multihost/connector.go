@@ -37,7 +37,8 @@ type result struct {
 // Connect dials the responsive hosts, and dials again whenever they change. An earlier dial goes on,
 // because its host may only be slow. The first connection wins.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
-	results, pending := make(chan result), map[string]bool{}
+	results := make(chan result)
+	pending := map[string]bool{}
 	dials, cancel := context.WithCancel(ctx)
 	defer cancel()
 	slow := time.NewTicker(slowDial)
@@ -57,7 +58,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		select {
 		case r := <-results:
 			delete(pending, r.dsn)
-			if r.err == nil || len(pending) == 0 && (dialed[""] || !wrongPassword(r.err)) {
+			if r.err == nil || (len(pending) == 0 && (dialed[""] || !wrongPassword(r.err))) {
 				return r.conn, r.err
 			}
 			refusal = r.err

@@ -58,8 +58,11 @@ type host struct {
 // NewSurvey returns a Survey that calls open for parts of the list. It does no I/O.
 func NewSurvey(list *datasource.HostList, open func(dsn string) (driver.Connector, error)) *Survey {
 	s := &Survey{
-		list: list, open: open, hosts: make([]host, list.Len()),
-		changed: make(chan struct{}), connectors: map[string]driver.Connector{},
+		list:       list,
+		open:       open,
+		hosts:      make([]host, list.Len()),
+		changed:    make(chan struct{}),
+		connectors: map[string]driver.Connector{},
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
@@ -91,10 +94,11 @@ func (s *Survey) start(all bool) {
 	defer s.mu.Unlock()
 	for i := range s.hosts {
 		h := &s.hosts[i]
-		if !all && !h.silent || h.dialing || time.Since(h.began) < surveyInterval {
+		if (!all && !h.silent) || h.dialing || time.Since(h.began) < surveyInterval {
 			continue
 		}
-		h.dialing, h.began = true, time.Now()
+		h.dialing = true
+		h.began = time.Now()
 		silence := silenceWithoutRole
 		if s.list.RequiresRole() {
 			silence = min(silenceWithRole+2*h.login, sqlconn.DialTimeout/2)
@@ -107,7 +111,8 @@ func (s *Survey) start(all bool) {
 func (s *Survey) dial(i int, silence time.Duration) {
 	ctx, cancel := context.WithTimeout(s.ctx, sqlconn.DialTimeout)
 	defer cancel()
-	h, began := &s.hosts[i], time.Now()
+	h := &s.hosts[i]
+	began := time.Now()
 	late := time.AfterFunc(silence, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -117,12 +122,13 @@ func (s *Survey) dial(i int, silence time.Duration) {
 	})
 	timeout := map[string]string{"connect_timeout": strconv.Itoa(int(sqlconn.DialTimeout.Seconds()))}
 	conn, err := s.connect(ctx, s.list.Select([]int{i}, timeout))
-	inTime, took := late.Stop(), time.Since(began)
+	inTime := late.Stop()
+	took := time.Since(began)
 	_, unreachable := errors.AsType[*net.OpError](err)
 
 	s.mu.Lock()
 	h.dialing = false
-	s.markLocked(h, err != nil && (!inTime || unreachable && took > slowDial))
+	s.markLocked(h, err != nil && (!inTime || (unreachable && took > slowDial)))
 	if err == nil {
 		h.login = took
 	}
@@ -143,7 +149,8 @@ func (s *Survey) markLocked(h *host, silent bool) {
 // connect dials a part of the list.
 func (s *Survey) connect(ctx context.Context, dsn string) (driver.Conn, error) {
 	s.mu.Lock()
-	c, closed := s.connectors[dsn], s.connectors == nil
+	c := s.connectors[dsn]
+	closed := s.connectors == nil
 	s.mu.Unlock()
 	if closed {
 		return nil, net.ErrClosed

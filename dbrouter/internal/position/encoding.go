@@ -42,10 +42,10 @@ func Parse(b []byte, f Format, wal bool) (p Position, ok bool) {
 	}
 	for len(b) > 0 {
 		i := interval{first: 1, wal: wal}
-		if !read(&i.stream) || !read(&i.last) || f == Full && !read(&i.first) {
+		if !read(&i.stream) || !read(&i.last) || (f == Full && !read(&i.first)) {
 			return nil, false
 		}
-		if i.first == 0 || i.last < i.first-1 || wal && len(p) > 0 {
+		if i.first == 0 || i.last < i.first-1 || (wal && len(p) > 0) {
 			return nil, false
 		}
 		if i.last >= i.first { // MariaDB's sequence number 0 stands for no transaction

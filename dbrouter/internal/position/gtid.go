@@ -40,7 +40,8 @@ func ParseMySQL(set string) (Position, error) {
 			if err1 != nil || err2 != nil || first == 0 || last < first {
 				return nil, fmt.Errorf("malformed interval in GTID set %.80q", entry)
 			}
-			next.first, next.last = first, last
+			next.first = first
+			next.last = last
 			p = append(p, next)
 		}
 	}

@@ -55,7 +55,7 @@ func (p Position) Covers(q Position) bool {
 		return p.IsWAL() && p.Timeline() >= q.Timeline() && p.LSN() >= q.LSN()
 	}
 	for _, want := range q {
-		for len(p) > 0 && (p[0].stream < want.stream || p[0].stream == want.stream && p[0].last < want.last) {
+		for len(p) > 0 && (p[0].stream < want.stream || (p[0].stream == want.stream && p[0].last < want.last)) {
 			p = p[1:]
 		}
 		if len(p) == 0 || p[0].stream != want.stream || p[0].first > want.first {

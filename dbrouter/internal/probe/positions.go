@@ -20,7 +20,8 @@ func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 		rep.OldTimeline = v.number("received_timeline") == 0
 		rep.Applied = position.WAL(timeline, v.number("replayed"))
 		rep.Visible = position.WAL(timeline, max(v.number("replayed"), v.number("received")))
-		rep.Written, rep.Sendable = rep.Applied, rep.Applied
+		rep.Written = rep.Applied
+		rep.Sendable = rep.Applied
 		return
 	}
 	if v["inserted"] == "" {
@@ -68,7 +69,8 @@ func (r *run) mysql(ctx context.Context, v row, rep *Report) (err error) {
 		if rep.Applied, err = position.ParseMySQL(v["executed"]); err != nil || !v.flag("log_bin") {
 			return cmp.Or(err, errNoBinlog)
 		}
-		rep.Written, rep.Sendable = rep.Applied, rep.Applied
+		rep.Written = rep.Applied
+		rep.Sendable = rep.Applied
 		return nil
 	}
 	rep.binlog = v["uuid"]

@@ -90,7 +90,8 @@ func (p *Prober) Probe(ctx context.Context, conn driver.Conn, timeout time.Durat
 	r := &run{Prober: p, conn: conn, timeout: timeout}
 	rep := Report{Sent: time.Now()}
 	if err := r.inspect(ctx, &rep); err != nil {
-		rep.RoleErr, rep.positionErr = err, err
+		rep.RoleErr = err
+		rep.positionErr = err
 		if _, err := r.rows(ctx, queries.Ping); err != nil {
 			return Report{}, err
 		}
@@ -104,7 +105,8 @@ func (p *Prober) Probe(ctx context.Context, conn driver.Conn, timeout time.Durat
 		if replica, err := r.customRole(ctx); err != nil {
 			rep.RoleErr = fmt.Errorf("RoleQuery: %w", err)
 		} else {
-			rep.ReadOnly, rep.RoleErr = replica, nil
+			rep.ReadOnly = replica
+			rep.RoleErr = nil
 		}
 	}
 	rep.Latency = time.Since(rep.Sent)
@@ -128,7 +130,7 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 		return errResponse
 	}
 	// A position query that fails may belong to another product, so look at that again too.
-	if known == nil || known.server != v["server"] || rep.positionErr != nil && !known.aurora {
+	if known == nil || known.server != v["server"] || (rep.positionErr != nil && !known.aurora) {
 		if rep.product, err = r.describe(ctx, v["server"]); err != nil {
 			rep.positionErr = err
 		} else if known == nil || *known != rep.product {

@@ -155,7 +155,8 @@ func (b *Borrowed) Query(ctx context.Context, req Request, rows *Rows) error {
 // convert returns args as the driver wants them for st, which may be nil. It leaves args unchanged
 // for another attempt.
 func convert(conn driver.Conn, st driver.Stmt, args []driver.NamedValue) ([]driver.NamedValue, error) {
-	converted, n := make([]driver.NamedValue, len(args)), 0
+	converted := make([]driver.NamedValue, len(args))
+	n := 0
 	for _, arg := range args {
 		arg.Ordinal = n + 1
 		converted[n] = arg

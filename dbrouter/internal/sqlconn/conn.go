@@ -302,7 +302,7 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 			ctx, stop = context.WithTimeout(ctx, timeout)
 		}
 	}
-	if _, routed := ctx.(*Call); c.tx == nil && stop == nil && (routed || !c.limited) || c.pool.InFlight == nil {
+	if _, routed := ctx.(*Call); (c.tx == nil && stop == nil && (routed || !c.limited)) || c.pool.InFlight == nil {
 		return ctx, nil, nil
 	}
 	tracked := c.pool.InFlight.Track(ctx)
@@ -380,7 +380,7 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil {
 		return driver.ErrBadConn
 	}
-	if c.pool.AtMostOnce && stale && c.Ping(ctx) != nil || c.dead() {
+	if (c.pool.AtMostOnce && stale && c.Ping(ctx) != nil) || c.dead() {
 		return driver.ErrBadConn
 	}
 	return nil

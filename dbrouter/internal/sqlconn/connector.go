@@ -222,7 +222,8 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		err  error
 	}
 	abandoned := c.abandoned.Load()
-	done, left := make(chan result), make(chan struct{})
+	done := make(chan result)
+	left := make(chan struct{})
 	c.blocked.Go(func() {
 		conn, err := c.Base.Connect(ctx)
 		defer func() {

@@ -30,7 +30,10 @@ type expiry struct {
 }
 
 // start is called before each statement, with the server's timeout.
-func (e *expiry) start(timeout time.Duration) { e.timeout, e.began = timeout, time.Now() }
+func (e *expiry) start(timeout time.Duration) {
+	e.timeout = timeout
+	e.began = time.Now()
+}
 
 // due reports whether the timeout may have expired. It allows for a faster clock on the server.
 func (e *expiry) due() bool { return e.timeout > 0 && time.Since(e.began) >= e.timeout-e.timeout/20 }

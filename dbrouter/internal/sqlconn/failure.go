@@ -45,7 +45,7 @@ func (c *Conn) mysqlFailure(ctx context.Context, query string, err error) error 
 
 // sent returns the error to report for a statement that may have reached the server.
 func (c *Conn) sent(ctx context.Context, err error) error {
-	if !c.pool.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) || !Lost(err) && !c.pool.Disconnected(err) {
+	if !c.pool.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) || (!Lost(err) && !c.pool.Disconnected(err)) {
 		return err
 	}
 	c.pool.lostAt.Store(time.Now().UnixNano())

@@ -128,7 +128,8 @@ func (c *Call) End() (aborted error) {
 	f.mu.Lock()
 	if last := len(f.calls) - 1; c.index >= 0 {
 		f.calls[c.index], f.calls[last].index = f.calls[last], c.index
-		f.calls[last], f.calls, c.index = nil, f.calls[:last], -1
+		f.calls[last], f.calls = nil, f.calls[:last]
+		c.index = -1
 	}
 	aborted = c.aborted
 	f.mu.Unlock()

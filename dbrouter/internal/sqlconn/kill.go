@@ -74,8 +74,10 @@ func (c *Conn) interrupted(ctx context.Context, query string, err error) error {
 // kill ends the connection's session in the background. It reports whether the server responded
 // within wait and still had the session.
 func (c *Conn) kill(ctx context.Context, wait time.Duration) bool {
-	session, done := c.session, make(chan bool, 1)
-	c.session, c.discard = "", true
+	session := c.session
+	done := make(chan bool, 1)
+	c.session = ""
+	c.discard = true
 	c.pool.blocked.Go(func() { done <- c.pool.kill(session) })
 	select {
 	case found := <-done:

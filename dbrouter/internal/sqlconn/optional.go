@@ -65,7 +65,7 @@ func checkValue(conn driver.Conn, st driver.Stmt, v *driver.NamedValue) error {
 		}
 	}
 	columns, ok := st.(driver.ColumnConverter)
-	if !ok || st.NumInput() >= 0 && v.Ordinal > st.NumInput() {
+	if !ok || (st.NumInput() >= 0 && v.Ordinal > st.NumInput()) {
 		return driver.ErrSkip
 	}
 	var err error

@@ -72,7 +72,8 @@ func (r *Rows) Next(dest []driver.Value) (err error) {
 	case len(r.buffer) > 0:
 		r.buffer = r.buffer[copy(dest, r.buffer):]
 	case r.end != nil:
-		err, r.end = r.end, io.EOF
+		err = r.end
+		r.end = io.EOF
 	default:
 		err = r.base.Next(dest)
 	}
@@ -91,7 +92,8 @@ func (r *Rows) NextResultSet() error {
 	if !ok || r.pending() != nil {
 		return cmp.Or(r.end, io.EOF)
 	}
-	r.buffer, r.end = nil, nil
+	r.buffer = nil
+	r.end = nil
 	return sets.NextResultSet()
 }
 

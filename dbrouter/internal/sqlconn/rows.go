@@ -88,7 +88,8 @@ func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, co
 		// There is nothing to read, but the driver would drop the connection at the next statement
 		// if the rows were still open.
 		_ = rows.Close()
-		drains, err = false, c.silentTimeout(ctx, query)
+		drains = false
+		err = c.silentTimeout(ctx, query)
 	} else {
 		rows, err = c.checkRows(ctx, query, rows)
 	}
@@ -214,8 +215,16 @@ type asyncRows struct {
 
 // readAhead starts a query and the goroutine that reads its rows.
 func (c *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue, commits bool, w wait) (driver.Rows, error) {
-	r := &asyncRows{conn: c, ctx: ctx, wait: w, commits: commits, items: make(chan item, readAheadRows),
-		next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
+	r := &asyncRows{
+		conn:     c,
+		ctx:      ctx,
+		wait:     w,
+		commits:  commits,
+		items:    make(chan item, readAheadRows),
+		next:     make(chan chan error),
+		stop:     make(chan struct{}),
+		finished: make(chan struct{}),
+	}
 	var err error
 	answered := make(chan struct{})
 	c.pool.blocked.Go(func() {
@@ -267,7 +276,8 @@ func copyColumns(rows driver.Rows) []string {
 func (r *asyncRows) setAside(ctx context.Context) bool {
 	defer r.conn.unwatch(r.conn.watch(r.wait))
 	for {
-		items, finished := r.items, r.finished
+		items := r.items
+		finished := r.finished
 		newest := r.last
 		if n := len(r.aside); n > 0 {
 			newest = r.aside[n-1]
@@ -316,7 +326,7 @@ func (r *asyncRows) read() {
 		}
 		sets, ok := r.base.(driver.RowsNextResultSet)
 		it.more = it.err == io.EOF && ok && sets.HasNextResultSet()
-		if !send(it) || it.err != nil && !it.more {
+		if !send(it) || (it.err != nil && !it.more) {
 			return
 		}
 		if it.err == nil {

@@ -57,7 +57,7 @@ func (c *Conn) initTimeout(ctx context.Context) (err error) {
 	if err != nil && Lost(err) {
 		return err
 	}
-	if t.variable == "" || c.pool.Timeout <= 0 || t.normal > 0 && t.normal <= c.pool.Timeout {
+	if t.variable == "" || c.pool.Timeout <= 0 || (t.normal > 0 && t.normal <= c.pool.Timeout) {
 		return nil
 	}
 	t.normal = c.pool.Timeout
@@ -77,9 +77,11 @@ func (c *Conn) showTimeout(ctx context.Context) (string, time.Duration, error) {
 		err = eachPair(ctx, c.base, "SHOW SESSION VARIABLES LIKE 'max_%_time'", func(name, value string) {
 			switch name {
 			case mariaDBTimeout:
-				variable, duration = name, value+"s"
+				variable = name
+				duration = value + "s"
 			case mysqlTimeout:
-				variable, duration = name, value+"ms"
+				variable = name
+				duration = value + "ms"
 			}
 		})
 	})
@@ -130,7 +132,8 @@ func (c *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
 	t, d := &c.timeout, c.callTimeout(ctx)
 	want := t.normal
 	if t.normal > 0 && (d < 0 || d > t.normal) {
-		want, t.changed = d, true
+		want = d
+		t.changed = true
 	}
 	if t.changed && t.current != want {
 		// An aborted transaction refuses SET, but must still get its ROLLBACK TO SAVEPOINT.
@@ -165,20 +168,22 @@ func (c *Conn) limitOnServer(ctx context.Context) error {
 		return nil
 	}
 	d, err := c.limit(ctx, "")
-	if err != nil || TimeoutOf(ctx) <= 0 && (c.tx == nil || TimeoutOf(c.tx.ctx) <= 0) || t.current == d {
+	if err != nil || (TimeoutOf(ctx) <= 0 && (c.tx == nil || TimeoutOf(c.tx.ctx) <= 0)) || t.current == d {
 		return err
 	}
-	t.changed, t.current = true, d
+	t.changed = true
+	t.current = d
 	return c.setTimeout(ctx, d)
 }
 
 // resetTimeout restores the server's timeout before the connection is reused.
 func (c *Conn) resetTimeout(ctx context.Context) error {
 	t := &c.timeout
-	if !t.changed || t.current != 0 && t.current == TimeoutOf(ctx) {
+	if !t.changed || (t.current != 0 && t.current == TimeoutOf(ctx)) {
 		return nil
 	}
-	t.changed, t.current = false, 0
+	t.changed = false
+	t.current = 0
 	return c.setTimeout(ctx, t.normal)
 }
 

@@ -20,7 +20,7 @@ type WriteObserver interface {
 // commits reports whether the observer must be told when a statement ends. It is called before the
 // statement is sent.
 func (c *Conn) commits(ctx context.Context, query string, exec bool) bool {
-	if c.pool.Writes == nil || !c.limited || !exec && !c.pool.Writes.MayWrite(ctx, query) {
+	if c.pool.Writes == nil || !c.limited || (!exec && !c.pool.Writes.MayWrite(ctx, query)) {
 		return false
 	}
 	if c.tx == nil {

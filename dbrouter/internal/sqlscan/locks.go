@@ -42,7 +42,7 @@ func Locks(d dialect.Dialect, query string) bool {
 			inLock = true
 			return d != dialect.Postgres || w.next == ";" || w.next == ""
 		case d == dialect.Postgres: // it refuses row locks by itself
-			called := w.next == "(" || w.previous == "." && strings.HasPrefix(name, "pg_")
+			called := w.next == "(" || (w.previous == "." && strings.HasPrefix(name, "pg_"))
 			return called && strings.Contains(name, "advisory") && strings.Contains(name, "lock")
 		case w.token == "lock":
 			return w.next == "in" || w.previous == "read" || w.previous == "backup"
@@ -57,7 +57,7 @@ func Locks(d dialect.Dialect, query string) bool {
 // interrupted. A write that does not wait in a function succeeds only if it is complete.
 func EndsSilently(query string) bool {
 	return anyWindow(dialect.MySQL, query, 0, func(w window) bool {
-		return w.first && !completeVerbs[w.token] || w.next == "(" && mysqlWaits[strings.TrimPrefix(w.token, `"`)]
+		return (w.first && !completeVerbs[w.token]) || (w.next == "(" && mysqlWaits[strings.TrimPrefix(w.token, `"`)])
 	})
 }
 
@@ -74,7 +74,8 @@ const maxDepth = 2
 // executable comments, and the strings of statements that run strings.
 func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bool) bool {
 	for _, escapes := range sqltoken.EscapeModes(d, query) {
-		w, dynamic := window{next: ";"}, false
+		w := window{next: ";"}
+		dynamic := false
 		shift := func(next string) bool {
 			w = window{w.token, w.next, next, depth == 0 && w.token == ";" && w.next != ";"}
 			return match(w)
@@ -91,7 +92,7 @@ func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bo
 				rest = strings.TrimLeft(rest[strings.IndexByte(rest, '!')+1:], "0123456789")
 			case sqltoken.Word, sqltoken.Symbol:
 				word := strings.ToLower(text)
-				dynamic = word != ";" && (dynamic || dynamicWords[word] || word == "do" && d == dialect.Postgres)
+				dynamic = word != ";" && (dynamic || dynamicWords[word] || (word == "do" && d == dialect.Postgres))
 				if shift(word) {
 					return true
 				}
@@ -100,7 +101,7 @@ func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bo
 				if text[0] == '"' || text[0] == '`' {
 					token = `"` + strings.ToLower(text[1:n-1])
 				}
-				if shift(token) || dynamic && depth < maxDepth && anyWindow(d, unquote(text), depth+1, match) {
+				if shift(token) || (dynamic && depth < maxDepth && anyWindow(d, unquote(text), depth+1, match)) {
 					return true
 				}
 			}

@@ -25,8 +25,8 @@ var effects = strings.Fields(`
 	pg_notify lo_create lo_import lo_put dblink set_config query_to_xml`)
 
 func hasEffect(function string) bool {
-	return function == "ts_stat" || function == "ts_rewrite" || !builtin[function] &&
-		slices.ContainsFunc(effects, func(part string) bool { return strings.Contains(function, part) })
+	return function == "ts_stat" || function == "ts_rewrite" || (!builtin[function] &&
+		slices.ContainsFunc(effects, func(part string) bool { return strings.Contains(function, part) }))
 }
 
 var schemaNames = set(`

@@ -41,7 +41,8 @@ func ChangesSession(d dialect.Dialect, query string, args ...driver.NamedValue) 
 
 // scan returns the greatest class under any of the quoting rules that the session may have.
 func scan(d dialect.Dialect, query string, in scope) Class {
-	class, readable := Plain, false
+	class := Plain
+	readable := false
 	for _, escapes := range sqltoken.EscapeModes(d, query) {
 		tokens, ok := tokenize(make([]string, 0, 64), sqltoken.Syntax{Dialect: d, Escapes: escapes}, query)
 		// Only PostgreSQL parses all statements of a string before it runs the first.
@@ -49,7 +50,8 @@ func scan(d dialect.Dialect, query string, in scope) Class {
 			return Write
 		}
 		if ok {
-			class, readable = max(class, classify(d, tokens, in)), true
+			class = max(class, classify(d, tokens, in))
+			readable = true
 		}
 	}
 	if !readable {
@@ -177,7 +179,9 @@ func isTrue(text string) bool {
 // isLocal reports whether the third argument of set_config is certainly true, so that the setting
 // ends with the transaction. tokens start with the first argument.
 func isLocal(tokens []string, args []driver.NamedValue) bool {
-	depth, commas, last := 0, 0, ""
+	depth := 0
+	commas := 0
+	last := ""
 	for _, token := range tokens {
 		switch token {
 		case "(", "[":
@@ -202,13 +206,13 @@ func isLocal(tokens []string, args []driver.NamedValue) bool {
 	return false
 }
 
-func startsName(c byte) bool { return 'a' <= c && c <= 'z' || c == '_' || c >= 0x80 }
+func startsName(c byte) bool { return ('a' <= c && c <= 'z') || c == '_' || c >= 0x80 }
 
 // startsWrite reports whether three tokens start a clause that makes a SELECT lock or write.
 func startsWrite(a, b, c string) bool {
 	switch a {
 	case "for":
-		return b == "update" || b == "share" || b == "no" && c == "key" || b == "key" && c == "share"
+		return b == "update" || b == "share" || (b == "no" && c == "key") || (b == "key" && c == "share")
 	case "lock":
 		return b == "in" && c == "share"
 	case "next", "previous":

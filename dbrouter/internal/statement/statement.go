@@ -88,7 +88,7 @@ func (h head) endsTx(d dialect.Dialect) bool {
 	case h.is("rollback"):
 		return second != "to" && h.words[2] != "to"
 	case d != dialect.MySQL:
-		return h.is("commit", "end", "abort") || h.is("prepare") && second == "transaction"
+		return h.is("commit", "end", "abort") || (h.is("prepare") && second == "transaction")
 	case h.is("set"):
 		return h.autocommit || second == "password" || second == "default" || second == "statement"
 	case h.is("create", "drop"):

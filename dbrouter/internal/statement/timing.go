@@ -114,7 +114,7 @@ func isSingle(d dialect.Dialect, query string) bool {
 		ended := false
 		for rest := query; rest != ""; {
 			kind, n := sqltoken.Syntax{Dialect: d, Escapes: escaping}.Next(rest)
-			if kind == sqltoken.Executable || kind == sqltoken.Unterminated || ended && !isBlank(kind) {
+			if kind == sqltoken.Executable || kind == sqltoken.Unterminated || (ended && !isBlank(kind)) {
 				return false
 			}
 			ended = ended || rest[0] == ';'

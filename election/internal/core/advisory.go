@@ -87,7 +87,10 @@ func (m *Advisory) Step(now Now, ev Event) []Action {
 func (m *Advisory) stepDown(now Now, to, reason string) {
 	m.running = notCounted
 	m.handover = &handover{
-		reason: reason, to: to, steppingDown: true, deadline: now.Mono + m.cfg.TTL/3,
+		reason:       reason,
+		to:           to,
+		steppingDown: true,
+		deadline:     now.Mono + m.cfg.TTL/3,
 	}
 }
 
@@ -105,8 +108,13 @@ func (m *Advisory) onAskResult(now Now, ev AskResult) {
 
 // becomeFollower withdraws the claim and, in a handover, nominates the successor.
 func (m *Advisory) becomeFollower(now Now, reason string) []Action {
-	h, term := m.handover, m.term
-	m.term, m.handover, m.lower, m.reason, m.claimableSince = 0, nil, lowerIDs{}, reason, -1
+	h := m.handover
+	term := m.term
+	m.term = 0
+	m.handover = nil
+	m.lower = lowerIDs{}
+	m.reason = reason
+	m.claimableSince = -1
 	out := []Action{Claim{}}
 	if h != nil {
 		m.turn.yieldUntil = now.Mono + m.cfg.TTL + m.cfg.RenewInterval
@@ -187,7 +195,8 @@ func (m *Advisory) planAsFollower(now Now) []Action {
 		return nil // another member's claim may still be in transit
 	}
 	m.term = max(m.highestTerm+1, m.termFloor)
-	m.highestTerm, m.turn = m.term, turn{}
+	m.highestTerm = m.term
+	m.turn = turn{}
 	m.lower = newLowerIDs(m.view)
 	m.reason = "the lowest eligible ID of those alive"
 	return []Action{Claim{Term: m.term}}
@@ -200,16 +209,29 @@ func (m *Advisory) Status(Now) Status {
 	case !m.view.settled():
 		s.Reason = "the cluster's view is not settled yet"
 	case m.handover.isSteppingDown():
-		s.Known, s.SteppingDown, s.Term, s.Reason = true, true, m.term, m.handover.reason
+		s.Known = true
+		s.SteppingDown = true
+		s.Term = m.term
+		s.Reason = m.handover.reason
 	case ok && leader.ID == m.view.Me:
-		s.Known, s.LeaderID, s.Term, s.HeldTerm, s.Unfenced = true, leader.ID, m.term, m.term, true
+		s.Known = true
+		s.LeaderID = leader.ID
+		s.Term = m.term
+		s.HeldTerm = m.term
+		s.Unfenced = true
 	case ok:
-		s.Known, s.LeaderID, s.Term = true, leader.ID, leader.Claim
+		s.Known = true
+		s.LeaderID = leader.ID
+		s.Term = leader.Claim
 		s.Reason = "another node claims to lead"
 	case !m.hasMajority():
-		s.Known, s.Term, s.Reason = true, m.highestTerm, "fewer members than a majority are here"
+		s.Known = true
+		s.Term = m.highestTerm
+		s.Reason = "fewer members than a majority are here"
 	default:
-		s.Known, s.Term, s.Reason = true, m.highestTerm, "nobody leads"
+		s.Known = true
+		s.Term = m.highestTerm
+		s.Reason = "nobody leads"
 	}
 	return s
 }

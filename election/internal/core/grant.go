@@ -58,16 +58,19 @@ func (m *Lease) newGrant(ev AcquireResult) *grant {
 	switch row := m.seen.row; {
 	case row.Holder == "" && row.writtenOnThisRun() && !row.JustRestarted:
 		// T2: a clean release states that all unfenced work has ended.
-		g.quiet.notBefore, g.reason = ev.Sent.Mono, "the lease was free"
+		g.quiet.notBefore = ev.Sent.Mono
+		g.reason = "the lease was free"
 	case row.Holder == Revoked:
 		// T3, or an unclean release: the old holder may work until a TTL after its last write.
-		g.quiet.notBefore, g.reason = m.seen.lastBeatAt.Mono+m.cfg.TTL, "the lease was revoked"
+		g.quiet.notBefore = m.seen.lastBeatAt.Mono + m.cfg.TTL
+		g.reason = "the lease was revoked"
 		if m.attempts.isOwnRevocation(row) {
 			g.quiet.predecessor = m.predecessor
 		}
 	default:
 		// T1: the TTL passed before the acquisition was sent.
-		g.quiet.notBefore, g.reason = m.seen.unchangedSince.Mono+m.cfg.TTL, "the lease was silent"
+		g.quiet.notBefore = m.seen.unchangedSince.Mono + m.cfg.TTL
+		g.reason = "the lease was silent"
 	}
 	g.recordAcceptedWrite(ev.Sent)
 	return g
@@ -110,17 +113,25 @@ func (m *Lease) lapse(now Now) {
 // becomeLeader installs g, whose latest write was accepted by the server run identity.
 func (m *Lease) becomeLeader(now Now, g *grant, identity string) {
 	m.grant, m.pending, m.writtenOn, m.reason = g, nil, identity, g.reason
-	m.death.session, m.turn, m.handover = nil, turn{}, nil
-	m.attempts.escalate, m.attempts.blockedAt = false, Row{}
+	m.death.session = nil
+	m.turn = turn{}
+	m.handover = nil
+	m.attempts.escalate = false
+	m.attempts.blockedAt = Row{}
 	m.lower = newLowerIDs(m.view)
 	m.lapse(now) // the response may have arrived too late
 }
 
 // becomeFollower drops the grant. A leader does not poll, so the observation is outdated too.
 func (m *Lease) becomeFollower(now Now, reason string) {
-	m.seen.row, m.seen.valid = Row{Term: m.grant.term}, false
-	m.grant, m.handover, m.predecessor, m.lower = nil, nil, nil, lowerIDs{}
-	m.reason, m.poll.next = reason, now.Mono
+	m.seen.row = Row{Term: m.grant.term}
+	m.seen.valid = false
+	m.grant = nil
+	m.handover = nil
+	m.predecessor = nil
+	m.lower = lowerIDs{}
+	m.reason = reason
+	m.poll.next = now.Mono
 }
 
 func (m *Lease) onRenewResult(now Now, ev RenewResult) {
@@ -134,7 +145,8 @@ func (m *Lease) onRenewResult(now Now, ev RenewResult) {
 	}
 	switch ev.Outcome {
 	case Granted:
-		m.fault, m.writtenOn = "", ev.Identity
+		m.fault = ""
+		m.writtenOn = ev.Identity
 		if ev.Sent.Mono > g.validFrom.Mono { // fenced transactions may report out of order
 			g.validFrom = ev.Sent
 		}
@@ -168,6 +180,7 @@ func (m *Lease) adoptPending(now Now, ev RenewResult) {
 	case Lost:
 		m.pending = nil
 	default:
-		m.fault, m.poll.next = ev.Err, now.Mono+m.cfg.PollInterval
+		m.fault = ev.Err
+		m.poll.next = now.Mono + m.cfg.PollInterval
 	}
 }

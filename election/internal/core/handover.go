@@ -76,7 +76,8 @@ func (m *Lease) onAskResult(now Now, ev AskResult) {
 	case ev.Willing:
 		m.stepDown(now, ev.To, h.reason)
 	case len(h.candidates) > 1:
-		h.candidates, h.to = h.candidates[1:], ""
+		h.candidates = h.candidates[1:]
+		h.to = ""
 	case h.optional:
 		m.handover = nil
 		m.lower.restart(now)
@@ -90,21 +91,26 @@ func (m *Lease) onAskResult(now Now, ev AskResult) {
 func (m *Lease) stepDown(now Now, to, reason string) {
 	m.running = notCounted
 	m.handover = &handover{
-		reason: reason, to: to, steppingDown: true, deadline: now.Mono + m.cfg.TTL/3,
+		reason:       reason,
+		to:           to,
+		steppingDown: true,
+		deadline:     now.Mono + m.cfg.TTL/3,
 	}
 }
 
 // onReleaseResult ends a handover, even if the release failed: the lease then expires. The result
 // may also be that of releasing a lapsed lease, which involves no handover.
 func (m *Lease) onReleaseResult(now Now, ev ReleaseResult) []Action {
-	g, h := m.grant, m.handover
+	g := m.grant
+	h := m.handover
 	if g != nil && h != nil {
 		m.becomeFollower(now, h.reason)
 		m.turn.yieldUntil = now.Mono + 2*m.cfg.TTL // the others may first have to wait for a TTL
 	}
 	m.poll.next = now.Mono
 	if ev.Err != "" {
-		m.fault, m.poll.next = ev.Err, now.Mono+m.cfg.PollInterval
+		m.fault = ev.Err
+		m.poll.next = now.Mono + m.cfg.PollInterval
 		return nil
 	}
 	if g == nil || h == nil || h.to == "" {

@@ -126,12 +126,14 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 		}
 	case LockLost:
 		if g := m.grant; g.hasTerm(ev.Term) && g.lock.mayBeInRow() {
-			g.lock.held, g.lock.lost = "", true
+			g.lock.held = ""
+			g.lock.lost = true
 			g.renewBy(now.Mono)
 		}
 	case LockRetiring:
 		if g := m.grant; g.hasTerm(ev.Term) && g.lock.mayBeInRow() {
-			g.lock.held, g.lock.inRow = "", retiring
+			g.lock.held = ""
+			g.lock.inRow = retiring
 			g.renewBy(now.Mono)
 		}
 	case FenceRefused:
@@ -145,7 +147,8 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 	case ConfirmResult:
 		m.predecessor.onConfirmResult(now, ev, m.cfg.PollInterval)
 	case RowChanged:
-		m.poll.repeat, m.poll.next = m.busy, now.Mono
+		m.poll.repeat = m.busy
+		m.poll.next = now.Mono
 	case UnfencedCount:
 		m.running = ev.Running
 	case ResignRequest:

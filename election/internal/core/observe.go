@@ -51,7 +51,8 @@ func (o *observation) record(row Row, at Now, ttl time.Duration) {
 		o.unconfirmed = false
 	}
 
-	o.hasRead, o.readAt = true, at
+	o.hasRead = true
+	o.readAt = at
 	if !o.shows(row) {
 		sameTerm := o.valid && row.Term == o.row.Term && row.sameRun(o.row)
 		// If the only write since the previous reading set the mark, the holder has not renewed.
@@ -62,20 +63,25 @@ func (o *observation) record(row Row, at Now, ttl time.Duration) {
 		if !sameTerm {
 			o.termSince = at
 		}
-		o.unchangedSince, o.freeSince = at, at
+		o.unchangedSince = at
+		o.freeSince = at
 	}
 	if row.JustRestarted {
 		o.freeSince = at
 	}
-	o.row, o.valid = row, true
+	o.row = row
+	o.valid = true
 }
 
 // recordOwnRevocation applies a successful Revoke to the row, which saves a poll. The revocation
 // compared the beat, so the holder has not renewed and lastBeatAt stays.
 func (o *observation) recordOwnRevocation(now Now) {
-	o.row.Holder, o.row.LockSession, o.row.Server = Revoked, "", o.row.Identity
+	o.row.Holder = Revoked
+	o.row.LockSession = ""
+	o.row.Server = o.row.Identity
 	o.row.Beat++
-	o.unchangedSince, o.freeSince = now, now
+	o.unchangedSince = now
+	o.freeSince = now
 }
 
 // expired reports whether the row has been unchanged for ttl.
@@ -134,7 +140,8 @@ func (d *holderDeath) recordView(now Now, v View, term uint64) bool {
 // noteLiveHolder updates clusterSize and deposed if the holder of row is in the view.
 func (d *holderDeath) noteLiveHolder(v View, row Row) {
 	if _, alive := v.find(HolderID(row.Holder)); alive {
-		d.clusterSize, d.deposed = len(v.Members), false
+		d.clusterSize = len(v.Members)
+		d.deposed = false
 	}
 }
 
@@ -152,7 +159,7 @@ func (d *holderDeath) reportedGone(v View, row Row) bool {
 }
 
 func (m *Lease) onView(now Now, v View) {
-	if m.death.recordView(now, v, m.seen.row.Term) || m.view.HolderHealthy && !v.HolderHealthy {
+	if m.death.recordView(now, v, m.seen.row.Term) || (m.view.HolderHealthy && !v.HolderHealthy) {
 		m.poll.next = now.Mono
 	}
 	m.view = v
@@ -170,7 +177,8 @@ func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 		m.poll.next = now.Mono + m.cfg.RenewInterval
 	}
 	if m.poll.repeat {
-		m.poll.repeat, m.poll.next = false, now.Mono
+		m.poll.repeat = false
+		m.poll.next = now.Mono
 	}
 	if ev.Err != "" {
 		m.fault = ev.Err
@@ -189,7 +197,8 @@ func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 		m.fault = m.attempts.err
 	}
 	if row.Identity == Standby {
-		m.seen.valid, m.seen.hasRead = false, false
+		m.seen.valid = false
+		m.seen.hasRead = false
 		m.fault = "the database takes no writes: it is a standby"
 		return nil
 	}

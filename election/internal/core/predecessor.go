@@ -70,7 +70,8 @@ func (p *predecessor) onConfirmResult(now Now, ev ConfirmResult, retryAfter time
 	if p == nil || ev.ID != p.id {
 		return
 	}
-	p.asking, p.confirmed = false, ev.Yes && p.reportedDead
+	p.asking = false
+	p.confirmed = ev.Yes && p.reportedDead
 	p.nextAsk = now.Mono + retryAfter
 }
 

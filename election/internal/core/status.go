@@ -11,11 +11,15 @@ func (m *Lease) Status(now Now) Status {
 		return s
 	}
 	if g := m.grant; g != nil && !g.expired(now, m.cfg) {
-		s.Known, s.Term = true, g.term
+		s.Known = true
+		s.Term = g.term
 		if m.handover.isSteppingDown() {
-			s.SteppingDown, s.Reason = true, m.handover.reason
+			s.SteppingDown = true
+			s.Reason = m.handover.reason
 		} else {
-			s.LeaderID, s.HeldTerm, s.ValidFrom = m.view.Me, g.term, g.validFrom
+			s.LeaderID = m.view.Me
+			s.HeldTerm = g.term
+			s.ValidFrom = g.validFrom
 			s.Unfenced = g.allowsUnfenced()
 		}
 		s.RowNamesLock = g.lock.inRow != ""
@@ -41,7 +45,8 @@ func (m *Lease) Status(now Now) Status {
 		s.LeaderID = id
 		s.Reason = "another node holds the lease"
 		if row.LockSession != "" && !m.view.Spare {
-			s.Lock.Wait, s.Lock.Session = row.Term, row.LockSession
+			s.Lock.Wait = row.Term
+			s.Lock.Session = row.LockSession
 		}
 	} else if s.Reason == "" {
 		s.Reason = "nobody holds the lease"

@@ -102,7 +102,7 @@ func (m *Lease) isOwnTurn(now Now, holderID string, availableSince time.Duration
 	}
 	row := m.seen.row
 	yielding := now.Mono < m.turn.yieldUntil && others > 0
-	if now.Mono < m.turn.nominatedUntil || m.attempts.isOwnRevocation(row) && !yielding {
+	if now.Mono < m.turn.nominatedUntil || (m.attempts.isOwnRevocation(row) && !yielding) {
 		return true
 	}
 	wait := ahead * m.cfg.Stagger
@@ -127,7 +127,9 @@ func (m *Lease) revoke(now Now) []Action {
 	m.predecessor = nil
 	if m.cfg.Proven && !m.busy {
 		m.predecessor = &predecessor{
-			id: HolderID(row.Holder), term: row.Term, session: row.LockSession,
+			id:           HolderID(row.Holder),
+			term:         row.Term,
+			session:      row.LockSession,
 			noWitness:    m.death.clusterSize == 2,
 			termWasOld:   now.ElapsedAsObserver(m.seen.termSince) >= m.cfg.TTL,
 			sessionEnded: m.death.sessionEnded(row),
@@ -144,7 +146,9 @@ func (m *Lease) onRevokeResult(now Now, ev RevokeResult) []Action {
 		// A candidate that stalls inside its acquisition locks the lease's row in
 		// nines_lease_beats, which blocks a revocation too. Clearing blockedAt makes the next
 		// attempt an Acquire, which can escalate.
-		m.fault, m.poll.next, m.attempts.blockedAt = ev.Err, now.Mono+m.cfg.PollInterval, Row{}
+		m.fault = ev.Err
+		m.poll.next = now.Mono + m.cfg.PollInterval
+		m.attempts.blockedAt = Row{}
 	case ev.Done:
 		m.attempts.revoked = m.seen.row
 		m.seen.recordOwnRevocation(now)
@@ -161,14 +165,19 @@ func (m *Lease) onAcquireResult(now Now, ev AcquireResult) {
 		m.fault = ""
 		m.becomeLeader(now, m.newGrant(ev), ev.Identity)
 	case Unknown:
-		m.fault, m.pending, m.writtenOn, m.poll.next = ev.Err, m.newGrant(ev), ev.Identity, now.Mono
+		m.fault, m.pending = ev.Err, m.newGrant(ev)
+		m.writtenOn = ev.Identity
+		m.poll.next = now.Mono
 	case Blocked:
-		m.fault, m.attempts.blockedAt, m.poll.next = ev.Err, m.seen.row, now.Mono
+		m.fault = ev.Err
+		m.attempts.blockedAt = m.seen.row
+		m.poll.next = now.Mono
 		// The open transactions of a holder that released the lease cleanly are allowed to finish.
 		m.attempts.escalate = m.seen.row.Holder != ""
 	case Lost:
 		m.poll.next = now.Mono + m.cfg.PollInterval/5
 	default:
-		m.fault, m.attempts.err = ev.Err, ev.Err
+		m.fault = ev.Err
+		m.attempts.err = ev.Err
 	}
 }

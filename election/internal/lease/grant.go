@@ -39,8 +39,13 @@ var (
 // grant returns the Grant for an acquisition.
 func (c *Contender) grant(got core.AcquireResult, sweepErr error) *Grant {
 	g := &Grant{
-		Term: got.Term, Holder: c.holder, Sent: got.Sent, Store: c.Store, SweepErr: sweepErr,
-		pool: c.pool, clock: c.clock,
+		Term:     got.Term,
+		Holder:   c.holder,
+		Sent:     got.Sent,
+		Store:    c.Store,
+		SweepErr: sweepErr,
+		pool:     c.pool,
+		clock:    c.clock,
 	}
 	if c.pin.Pinned { // SQLite has one writer, so a reserved connection would not help
 		c.shareConn(g)

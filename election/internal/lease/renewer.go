@@ -228,7 +228,8 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	if batch = slices.DeleteFunc(batch, func(r *renewal) bool { return !r.valid() }); len(batch) == 0 {
 		return
 	}
-	began, first := time.Now(), batch[0]
+	began := time.Now()
+	first := batch[0]
 	grants, sent := make([]*Grant, len(batch)), make([]core.Now, len(batch))
 	for i, r := range batch {
 		grants[i], sent[i] = r.Grant, r.clock()
@@ -288,7 +289,8 @@ func (w *renewer) releaseBatch(batch []*release) {
 // statementBounds returns the context and the usual timeout for a batch. ctx belongs to the first
 // grant. It cancels the batch only if that affects no other grant and closes no reserved connection.
 func statementBounds(ctx context.Context, grants []*Grant) (context.Context, time.Duration) {
-	reserved, timeout := grants[0].shared != nil, baseTTL
+	reserved := grants[0].shared != nil
+	timeout := baseTTL
 	if reserved || len(grants) > 1 {
 		ctx = context.WithoutCancel(ctx)
 	}

@@ -46,7 +46,8 @@ func (w *renewer) renewalTimeout(usual time.Duration) time.Duration {
 // renewalContext bounds a renewal. One that takes longer than usual gives way to a new grant or a
 // release, unless its response is still to be expected.
 func (w *renewer) renewalContext(ctx context.Context, usual time.Duration, batch []*renewal) (context.Context, context.CancelFunc) {
-	began, timeout := time.Now(), w.renewalTimeout(usual)
+	began := time.Now()
+	timeout := w.renewalTimeout(usual)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	if timeout == usual {
 		return ctx, cancel

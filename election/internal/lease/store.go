@@ -65,8 +65,12 @@ type Store struct {
 // New returns the lease called name.
 func New(db DB, d dialect.Dialect, name string, ttl time.Duration) *Store {
 	return &Store{
-		DB: db, Dialect: d, Name: name, TTL: ttl, warmUp: ttl,
-		pin: &Pin{pool: connbudget.Pool{DB: db, Dialect: d, Part: name}, Pinned: d != dialect.SQLite},
+		DB:      db,
+		Dialect: d,
+		Name:    name,
+		TTL:     ttl,
+		warmUp:  ttl,
+		pin:     &Pin{pool: connbudget.Pool{DB: db, Dialect: d, Part: name}, Pinned: d != dialect.SQLite},
 	}
 }
 
@@ -263,7 +267,8 @@ func (s *Store) attempt(ctx context.Context, a core.Acquire, clock func() core.N
 }
 
 func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
-	o, holder := a.Row, a.Holder
+	o := a.Row
+	holder := a.Holder
 	got := AcquireResult{Outcome: core.Failed}
 	sent := false
 	var unblockErr error

@@ -52,7 +52,7 @@ func (s *Store) beginSweep(ctx context.Context, c *connbudget.Conn, server strin
 			return err
 		})
 	}
-	if err != nil || last == server && now < due {
+	if err != nil || (last == server && now < due) {
 		return 0, err
 	}
 	floor = max(floor, now/1000-sweepInterval.Milliseconds())
@@ -78,7 +78,8 @@ func (s *Store) unused(ctx context.Context, c *connbudget.Conn, floor int64) (ma
 	args := []any{len(mutexPrefix), mutexPrefix, s.Name, floor, sweepBatch}
 	unused := map[string]observation{}
 	err := connbudget.Query(ctx, c, query, args, func(rows *sql.Rows) error {
-		name, o := "", observation{expired: true}
+		name := ""
+		o := observation{expired: true}
 		if err := rows.Scan(&name, &o.Term, &o.Holder, &o.Beat, &o.LockSession); err != nil {
 			return err
 		}

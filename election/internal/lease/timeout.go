@@ -54,7 +54,8 @@ func (s *Store) timedObserve(ctx context.Context) (observation, error) {
 		return s.observe(ctx)
 	}
 
-	began, before := time.Now(), t.last.Load()
+	began := time.Now()
+	before := t.last.Load()
 	o, err := s.observe(ctx)
 	switch {
 	case err == nil:

@@ -29,7 +29,9 @@ func main() {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}
 	web := &http.Server{
-		Addr: cmp.Or(os.Getenv("ADDR"), "localhost:8080"), Handler: s.routes(), ReadHeaderTimeout: 5 * time.Second,
+		Addr:              cmp.Or(os.Getenv("ADDR"), "localhost:8080"),
+		Handler:           s.routes(),
+		ReadHeaderTimeout: 5 * time.Second,
 	}
 
 	// Both settings are optional. Without an address, the nodes talk through the database.
@@ -47,7 +49,9 @@ func main() {
 	s.hub = must(app.Hub(nil))
 	s.outbox = must(app.Outbox(ctx, &outbox.Config{Retention: 30 * 24 * time.Hour}))
 	s.inv = must(app.Invalidator(cache.InvalidatorConfig{
-		Name: "statuses", Evict: func(user string) { s.statuses.Delete(user) }, Flush: s.statuses.Clear,
+		Name:  "statuses",
+		Evict: func(user string) { s.statuses.Delete(user) },
+		Flush: s.statuses.Clear,
 	}))
 	app.Every("report", interval, s.report)
 	check(app.Serve(ctx, web))

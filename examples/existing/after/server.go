@@ -89,7 +89,7 @@ func (s *server) socket(w http.ResponseWriter, r *http.Request) error {
 	ctx := conn.CloseRead(context.Background()) // ends when the client leaves
 	for {
 		e, err := sub.Next(ctx)
-		if err != nil || e.Gap == "" && deliver(ctx, conn, e.Data) != nil {
+		if err != nil || (e.Gap == "" && deliver(ctx, conn, e.Data) != nil) {
 			return nil
 		}
 		sub.Ack()
@@ -105,7 +105,9 @@ func deliver(ctx context.Context, conn *websocket.Conn, data []byte) error {
 
 // send stores a message and passes it to the user's sockets.
 func (s *server) send(w http.ResponseWriter, r *http.Request) error {
-	ctx, user, text := r.Context(), r.PathValue("user"), r.FormValue("text")
+	ctx := r.Context()
+	user := r.PathValue("user")
+	text := r.FormValue("text")
 	data, err := json.Marshal(map[string]string{"text": text})
 	if err != nil {
 		return err

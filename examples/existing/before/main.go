@@ -29,7 +29,9 @@ func main() {
 	}
 	mux := s.routes()
 	web := &http.Server{
-		Addr: cmp.Or(os.Getenv("ADDR"), "localhost:8080"), Handler: mux, ReadHeaderTimeout: 5 * time.Second,
+		Addr:              cmp.Or(os.Getenv("ADDR"), "localhost:8080"),
+		Handler:           mux,
+		ReadHeaderTimeout: 5 * time.Second,
 	}
 
 	must(s.db.ExecContext(ctx, schema))

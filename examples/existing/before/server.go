@@ -107,7 +107,9 @@ func deliver(ctx context.Context, conn *websocket.Conn, data []byte) error {
 
 // send stores a message and passes it to the user's sockets.
 func (s *server) send(w http.ResponseWriter, r *http.Request) error {
-	ctx, user, text := r.Context(), r.PathValue("user"), r.FormValue("text")
+	ctx := r.Context()
+	user := r.PathValue("user")
+	text := r.FormValue("text")
 	data, err := json.Marshal(map[string]string{"text": text})
 	if err != nil {
 		return err

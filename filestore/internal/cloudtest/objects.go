@@ -130,7 +130,8 @@ func testListing(t *testing.T, e Suite) {
 func testLargeObjects(t *testing.T, e Suite) {
 	s, ctx := e.Open(t), t.Context()
 	for _, size := range []int{e.Block - 1, e.Block, 2*e.Block + 1} {
-		key, b := fmt.Sprint(size), random(size)
+		key := fmt.Sprint(size)
+		b := random(size)
 		sum := sha256.Sum256(b)
 		opts := &filestore.PutOptions{IfAbsent: true, SHA256: sum[:], Filename: "ä.bin"}
 		o, err := s.WriteFile(ctx, key, b, opts)
@@ -179,7 +180,9 @@ func testThrottling(t *testing.T, e Suite) {
 	s := e.Open(t)
 	e.OnResponse(t, func(r *http.Response) error {
 		r.Body.Close()
-		r.StatusCode, r.Header, r.Body = http.StatusServiceUnavailable, http.Header{}, http.NoBody
+		r.StatusCode = http.StatusServiceUnavailable
+		r.Header = http.Header{}
+		r.Body = http.NoBody
 		return nil
 	})
 	_, err := s.Stat(t.Context(), "k")

@@ -33,7 +33,8 @@ func Link(ctx context.Context, d filestore.Driver, key string, opts *filestore.S
 		if o, err = d.Stat(ctx, key); err == nil {
 			kind, err = Infer(ctx, d, o, opts.Filename)
 		} else if errors.Is(err, fs.ErrNotExist) {
-			kind, err = TypeOf(filestore.Object{Key: key}, opts.Filename), nil
+			kind = TypeOf(filestore.Object{Key: key}, opts.Filename)
+			err = nil
 		}
 	}
 	p := Present(kind, opts.Inline)

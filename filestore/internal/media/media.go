@@ -64,14 +64,14 @@ func Present(contentType string, inline bool) Presentation {
 		contentType = mime.FormatMediaType(mediaType, params)
 	}
 	viewer := inline && viewerType.MatchString(mediaType)
-	return Presentation{contentType, viewer || inline && passiveType.MatchString(mediaType), viewer}
+	return Presentation{contentType, viewer || (inline && passiveType.MatchString(mediaType)), viewer}
 }
 
 // TypeOf returns the stored type of o. If there is none, it returns a type that cannot run scripts
 // for the extension of the stored name, the key or downloadName, or else "".
 func TypeOf(o filestore.Object, downloadName string) string {
 	// S3 servers and their clients fill in these types if another program gives none.
-	filledIn := o.ContentType == "binary/octet-stream" || o.ContentType == opaque && o.SHA256 == nil
+	filledIn := o.ContentType == "binary/octet-stream" || (o.ContentType == opaque && o.SHA256 == nil)
 	if o.ContentType != "" && !filledIn {
 		return o.ContentType
 	}

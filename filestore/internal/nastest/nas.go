@@ -70,7 +70,8 @@ var program = sync.OnceValues(func() (string, error) {
 	goCommand := func(dir string, args ...string) (string, error) {
 		var stderr strings.Builder
 		cmd := exec.Command("go", args...)
-		cmd.Dir, cmd.Stderr = dir, &stderr
+		cmd.Dir = dir
+		cmd.Stderr = &stderr
 		if dir != "" {
 			cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false -trimpath") // It has its own go.mod.
 		}

@@ -34,7 +34,8 @@ type extent struct {
 // ReadAt implements io.ReaderAt for an offset within the object.
 func (r *ReadAhead) ReadAt(b []byte, offset int64) (n int, err error) {
 	if left := r.Size - offset; left < int64(len(b)) {
-		b, err = b[:left], io.EOF
+		b = b[:left]
+		err = io.EOF
 	}
 	if len(b) >= maxExtent || r.reads.Add(1) <= directReads {
 		if err := r.Fetch(b, offset); err != nil {
@@ -64,7 +65,8 @@ func (r *ReadAhead) extentAt(offset, want int64) *extent {
 		unit = maxExtent
 	}
 	start := offset - offset%unit
-	length, cached := (offset+want-start+unit-1)/unit*unit, int64(0)
+	length := (offset + want - start + unit - 1) / unit * unit
+	cached := int64(0)
 	for i, e := range slices.Backward(r.extents) {
 		if e.start <= offset && offset < e.end {
 			r.extents = append(slices.Delete(r.extents, i, i+1), e)

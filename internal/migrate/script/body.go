@@ -56,7 +56,8 @@ var bodyStarts = strings.Fields(`BEGIN IF CASE LOOP WHILE REPEAT RETURN SELECT I
 func openBlocks(words []string, at place) int {
 	var blocks, parens, cases int
 	for i, word := range words {
-		previous, next := words[max(i-1, 0)], words[min(i+1, len(words)-1)]
+		previous := words[max(i-1, 0)]
+		next := words[min(i+1, len(words)-1)]
 		if at == inHeader && parens == 0 && slices.Contains(bodyStarts, word) &&
 			!slices.Contains([]string{"CHARACTER", "CHAR", "RETURNS", "."}, previous) {
 			at = atStart
@@ -83,11 +84,13 @@ func openBlocks(words []string, at place) int {
 			case "BEGIN", "LOOP", "REPEAT":
 				blocks++
 			case "IF", "CASE", "WHILE", "FOR":
-				blocks, at = blocks+1, inCondition
+				blocks = blocks + 1
+				at = inCondition
 			case "ELSEIF", "WHEN":
 				at = inCondition
 			case "END", "UNTIL":
-				blocks, at = blocks-1, inStatement
+				blocks = blocks - 1
+				at = inStatement
 			default:
 				at = inStatement
 			}

@@ -125,8 +125,8 @@ func (s *Statement) name(re *regexp.Regexp) string {
 // Pragma returns the name of the setting of an SQLite connection that s changes, if any.
 func (s *Statement) Pragma() string {
 	name := s.name(setsPragma)
-	if storedPragma.MatchString(name) || name == "journal_mode" && slices.ContainsFunc(s.Tokens,
-		func(token string) bool { return unquote(token) == "wal" || unquote(token) == "delete" }) {
+	if storedPragma.MatchString(name) || (name == "journal_mode" && slices.ContainsFunc(s.Tokens,
+		func(token string) bool { return unquote(token) == "wal" || unquote(token) == "delete" })) {
 		return ""
 	}
 	return name
@@ -145,7 +145,7 @@ func (s *Statement) evaluates(table string) repeatability {
 	}
 	words := strings.Split(s.Outline, " ")
 	for i := range len(s.Tokens) - 1 {
-		isName := words[i] == "?" || len(words[i]) > 1 || words[i][0] >= 'A' && words[i][0] <= 'Z'
+		isName := words[i] == "?" || len(words[i]) > 1 || (words[i][0] >= 'A' && words[i][0] <= 'Z')
 		if isName && words[i+1] == "(" && unquote(s.Tokens[i]) != table {
 			result = min(result, beforeParenthesis[words[i]])
 		}
@@ -183,8 +183,11 @@ func (s *Statement) ownEffect(d dialect.Dialect) (e effect) {
 	case d == dialect.MySQL && starts("SET"):
 		return s.assignments()
 	case d == dialect.Postgres && setsPostgres.MatchString(s.Outline):
-		return effect{repeatability: constant, sets: []string{setting + s.name(setsPostgres)},
-			resets: starts("RESET") || strings.HasSuffix(s.Outline, " DEFAULT ")}
+		return effect{
+			repeatability: constant,
+			sets:          []string{setting + s.name(setsPostgres)},
+			resets:        starts("RESET") || strings.HasSuffix(s.Outline, " DEFAULT "),
+		}
 	case d == dialect.SQLite:
 		return s.sqliteEffect()
 	}
@@ -235,7 +238,7 @@ func (s *Statement) assignments() effect {
 			depth++
 		case i < len(words) && words[i] == ")":
 			depth--
-		case i == len(words) || words[i] == "," && depth == 0:
+		case i == len(words) || (words[i] == "," && depth == 0):
 			item := Statement{Tokens: s.Tokens[start:i], Outline: strings.Join(words[start:i], " ") + " "}
 			target := 0
 			switch {
@@ -243,7 +246,8 @@ func (s *Statement) assignments() effect {
 			case setsServer.MatchString(item.Outline):
 				e.repeatability = durable
 			case item.Tokens[0] == "@" && item.Tokens[1] != "@":
-				e.sets, target = append(e.sets, userVariable+unquote(item.Tokens[1])), 2
+				e.sets = append(e.sets, userVariable+unquote(item.Tokens[1]))
+				target = 2
 			default:
 				e.sets = append(e.sets, setting+item.name(setsMySQL))
 				target = max(slices.Index(item.Tokens, "="), 0)
@@ -262,7 +266,7 @@ func (s *Statement) addVariables(e *effect) {
 	into := false
 	for i := 0; i+1 < len(s.Tokens); i++ {
 		if words[i] != "@" {
-			into = words[i] == "INTO" || into && words[i] == ","
+			into = words[i] == "INTO" || (into && words[i] == ",")
 			continue
 		}
 		i++

@@ -110,8 +110,8 @@ func (p *parser) noteHeading(comment string) {
 	if field && len(p.Statements) == 0 && !upHeading.MatchString(rest) {
 		return
 	}
-	if heading && (strings.Contains(strings.ToLower(comment), "down") || !commentedSQL.MatchString(rest)) ||
-		(heading || p.Tool == "" && rollbackRemark.MatchString(comment)) && deletesNext.MatchString(rest) {
+	if (heading && (strings.Contains(strings.ToLower(comment), "down") || !commentedSQL.MatchString(rest))) ||
+		((heading || (p.Tool == "" && rollbackRemark.MatchString(comment))) && deletesNext.MatchString(rest)) {
 		p.heading = strings.TrimSpace(comment)
 	}
 }
@@ -126,13 +126,14 @@ func (p *parser) obey(tool Tool, command, line string) (n int, err error) {
 		p.noTransaction = true
 		fallthrough
 	case "up", "up transaction:true":
-		if p.tokens != nil || !p.MarkedUp && len(p.Statements) > 0 {
+		if p.tokens != nil || (!p.MarkedUp && len(p.Statements) > 0) {
 			return 0, errors.New("SQL precedes the Up marker: move it below the marker")
 		}
 		if p.MarkedUp && tool == Goose {
 			return 0, errors.New("the file has a second Up marker: move that section to its own file")
 		}
-		p.MarkedUp, p.heading = true, ""
+		p.MarkedUp = true
+		p.heading = ""
 	case "down", "down notransaction", "down transaction:false", "down transaction:true", "drop below":
 		if p.inBlock {
 			return 0, errors.New("StatementBegin has no StatementEnd")

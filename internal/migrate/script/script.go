@@ -73,7 +73,8 @@ func (p *parser) split(session Syntax) error {
 		if err != nil {
 			return err
 		}
-		token, before := p.text[p.pos:p.pos+n], len(p.Statements)
+		token := p.text[p.pos : p.pos+n]
+		before := len(p.Statements)
 		switch {
 		case k == space:
 		case k == lineComment:
@@ -92,7 +93,7 @@ func (p *parser) split(session Syntax) error {
 			p.followMode(p.Statements[before], session)
 		}
 		p.pos += n
-		lineStart = k == space && lineStart || p.text[p.pos-1] == '\n'
+		lineStart = (k == space && lineStart) || p.text[p.pos-1] == '\n'
 	}
 	if p.inBlock {
 		return errors.New("StatementBegin has no StatementEnd")
@@ -107,7 +108,7 @@ func (p *parser) delimited() bool {
 
 func (p *parser) semicolonEnds() bool {
 	outline := p.outline.String()
-	if p.executable || p.delimited() && strings.Contains(outline, " PACKAGE ") {
+	if p.executable || (p.delimited() && strings.Contains(outline, " PACKAGE ")) {
 		return false
 	}
 	return complete(p.Dialect, outline)
@@ -140,8 +141,8 @@ func (p *parser) add(k kind, token string) error {
 	if k == versionMark {
 		return nil
 	}
-	if token == `\` && p.Dialect == dialect.Postgres ||
-		p.tokens == nil && !p.executable && strings.Contains(`\.#{`, token) {
+	if (token == `\` && p.Dialect == dialect.Postgres) ||
+		(p.tokens == nil && !p.executable && strings.Contains(`\.#{`, token)) {
 		return fmt.Errorf("%q starts a client command or a template, not SQL: remove the line", token)
 	}
 	p.previous = "?"
@@ -158,7 +159,7 @@ func (p *parser) finish() error {
 	if p.tokens != nil {
 		outline := p.outline.String()
 		err := unsupported(p.Dialect, outline)
-		if p.executable || !p.delimited() && !complete(p.Dialect, outline) {
+		if p.executable || (!p.delimited() && !complete(p.Dialect, outline)) {
 			err = errors.New("the statement never ends: a closing parenthesis, */ or END is missing")
 		}
 		if err != nil {
@@ -175,10 +176,17 @@ func (p *parser) finish() error {
 		}
 		sql.WriteString(p.text[from:p.end])
 		p.Statements = append(p.Statements, Statement{
-			SQL: sql.String(), Start: p.start, End: p.end, Tokens: p.tokens, Outline: outline,
+			SQL:     sql.String(),
+			Start:   p.start,
+			End:     p.end,
+			Tokens:  p.tokens,
+			Outline: outline,
 		})
 	}
-	p.start, p.tokens, p.previous, p.omit = -1, nil, "", nil
+	p.start = -1
+	p.tokens = nil
+	p.previous = ""
+	p.omit = nil
 	p.outline.Reset()
 	return nil
 }

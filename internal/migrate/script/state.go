@@ -153,7 +153,7 @@ func linkIndirect(d dialect.Dialect, statements []Statement, effects []effect) {
 				e.sets = append(e.sets, inStrings...)
 			}
 		}
-		if e.repeatability == durable || e.repeatability == computed && len(e.sets) > 0 {
+		if e.repeatability == durable || (e.repeatability == computed && len(e.sets) > 0) {
 			for _, key := range ambient {
 				if e.repeatability == durable || !slices.Contains(e.sets, key) {
 					e.reads = append(e.reads, key)
@@ -165,7 +165,7 @@ func linkIndirect(d dialect.Dialect, statements []Statement, effects []effect) {
 				continue
 			}
 			add(&known, key)
-			if strings.HasPrefix(key, setting) || !read[key] && e.repeatability != durable {
+			if strings.HasPrefix(key, setting) || (!read[key] && e.repeatability != durable) {
 				add(&ambient, key)
 			}
 		}
@@ -188,7 +188,7 @@ func (st *State) LeftBefore(i int, settings []string) string {
 	}
 	for _, e := range st.effects[:i] {
 		left = slices.DeleteFunc(left, func(key string) bool {
-			return key == e.frees || e.resets && slices.Contains(e.sets, key)
+			return key == e.frees || (e.resets && slices.Contains(e.sets, key))
 		})
 		for _, key := range e.sets {
 			brief[key] = brief[key] || e.dropsOnCommit

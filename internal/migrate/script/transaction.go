@@ -68,20 +68,26 @@ func (p *parser) planTransactions() error {
 			return errors.New("templates of tern are not supported: write the value into the file")
 		}
 		whole = whole || spansStatements.MatchString(s.Outline)
-		s.Explicit, s.Joined = explicit, open
+		s.Explicit = explicit
+		s.Joined = open
 		switch {
 		case begins.MatchString(s.Outline):
-			s.Control, explicit, open = true, true, true
+			s.Control = true
+			explicit = true
+			open = true
 		case commits.MatchString(s.Outline):
 			explicit = strings.HasSuffix(s.Outline, " AND CHAIN ")
-			s.Control, open = true, false
+			s.Control = true
+			open = false
 		case explicit && p.Dialect == dialect.Postgres && outside[p.Dialect].MatchString(s.Outline):
 			return errors.New("the statement cannot run in a transaction: move it after COMMIT")
 		case !explicit && outside[p.Dialect].MatchString(s.Outline),
 			!explicit && p.noTransaction && p.Dialect == dialect.MySQL:
-			s.Outside, s.Joined, open = true, false, false
+			s.Outside = true
+			s.Joined = false
+			open = false
 		default:
-			open = (explicit || whole && !p.noTransaction) && !p.endsTransaction(s)
+			open = (explicit || (whole && !p.noTransaction)) && !p.endsTransaction(s)
 		}
 	}
 	return nil

@@ -84,7 +84,8 @@ func (r Rule) Next(t time.Time, loc *time.Location) time.Time {
 	if r.cron != nil {
 		return r.cron.next(t, loc)
 	}
-	us, d := t.UnixMicro(), r.Interval.Microseconds()
+	us := t.UnixMicro()
+	d := r.Interval.Microseconds()
 	n := us / d
 	if us < 0 && us%d != 0 {
 		n--

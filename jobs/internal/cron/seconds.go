@@ -30,7 +30,8 @@ func parseWithSeconds(words []string) (Rule, error) {
 		return rule, nil
 	}
 	minutes := strings.TrimPrefix(rule.Text, "cron ")
-	rule.seconds, rule.Text = seconds, SecondsPrefix+second+" "+minutes
+	rule.seconds = seconds
+	rule.Text = SecondsPrefix + second + " " + minutes
 	if step := evenStep(seconds); step > 0 && strings.ReplaceAll(minutes, "?", "*") == "* * * * *" {
 		rule.Text = "every " + step.String()
 	}

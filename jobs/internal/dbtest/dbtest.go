@@ -122,9 +122,9 @@ func sqlite(t testing.TB) *DB {
 // empty ends all sessions, whose last statements may still be running, and deletes all rows. It
 // truncates nines_jobs, because deleted index entries would affect plans and gap locks.
 func (db *DB) empty(t testing.TB) {
-	others, kill := `SELECT pid FROM pg_stat_activity
-		WHERE datname=current_database() AND pid<>pg_backend_pid() AND backend_type='client backend'`,
-		`SELECT pg_terminate_backend(%d)`
+	others := `SELECT pid FROM pg_stat_activity
+		WHERE datname=current_database() AND pid<>pg_backend_pid() AND backend_type='client backend'`
+	kill := `SELECT pg_terminate_backend(%d)`
 	script := `TRUNCATE nines_jobs RESTART IDENTITY;`
 	if db.Driver == "mysql" {
 		kill = `KILL %d`

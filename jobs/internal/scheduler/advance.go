@@ -90,7 +90,8 @@ func (b *changes) add(c *store.Schedule, p plan, live bool) {
 func slotsAt(c *store.Schedule, times []time.Time, slot store.Slot) (slots []store.Slot) {
 	slot.Schedule = c
 	for _, at := range times {
-		slot.DueUS, slot.RunUS = at.UnixMicro(), at.UnixMicro()
+		slot.DueUS = at.UnixMicro()
+		slot.RunUS = at.UnixMicro()
 		jitter := c.JitterUS
 		if c.DeadlineUS > 0 {
 			slot.DeadlineUS = slot.DueUS + c.DeadlineUS

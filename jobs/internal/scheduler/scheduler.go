@@ -53,8 +53,13 @@ type Scheduler struct {
 // jobs and the running jobs that must be cancelled.
 func New(st *store.Store, log *slog.Logger, poll time.Duration, ticked func(int, []int64)) *Scheduler {
 	return &Scheduler{
-		store: st, log: log, poll: poll, ticked: ticked, writing: make(chan struct{}, 1),
-		entries: map[string]*Entry{}, pending: map[string]*Entry{},
+		store:   st,
+		log:     log,
+		poll:    poll,
+		ticked:  ticked,
+		writing: make(chan struct{}, 1),
+		entries: map[string]*Entry{},
+		pending: map[string]*Entry{},
 		witness: witness{stored: map[string]*Entry{}},
 	}
 }

@@ -140,7 +140,9 @@ func (s *Scheduler) advanceDue(ctx context.Context, names []string, limit int) (
 	var inserted int
 	var replaced []int64
 	err = s.store.InTx(connbudget.MixedWork(ctx), func(tx *store.Store) error {
-		inserted, replaced, moved = 0, nil, false
+		inserted = 0
+		replaced = nil
+		moved = false
 		rows, err := s.lockDue(ctx, tx, names, limit)
 		if err != nil || len(rows) == 0 {
 			return err

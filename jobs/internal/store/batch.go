@@ -43,7 +43,7 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 	}
 	err := notFound(s.one(ctx, `SELECT state, held, outcome FROM {by_id} WHERE id=?`+gate+` {share}`,
 		[]any{batch}, &state, &hold, &outcome))
-	if err == nil && (state != Blocked || hold != ForMembers && hold != ForBatch) {
+	if err == nil && (state != Blocked || (hold != ForMembers && hold != ForBatch)) {
 		if err = s.isBatch(ctx, batch); err == nil && outcome == OutCancelled {
 			err = ErrBatchFinished
 		} else if err == nil {

@@ -108,7 +108,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		for _, batch := range batches {
 			var locked []int64
 			var n int
-			lock, within := `{lock}`, s.inTxAcrossSwitchover
+			lock := `{lock}`
+			within := s.inTxAcrossSwitchover
 			if batch[0] == callback {
 				lock = `{wait}`
 				within = func(ctx context.Context, fn func(*Store) error) error {

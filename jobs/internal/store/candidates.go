@@ -54,13 +54,16 @@ func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) 
 // keyScan returns the index and the condition that find the unfinished jobs with a key of f, or "".
 // The order keeps PostgreSQL from scanning the table.
 func (s Reports) keyScan(ctx context.Context, f Filter) (index, where string, err error) {
-	column, key := s.ifMySQL(`live_key`, `unique_key`), f.UniqueKey
+	column := s.ifMySQL(`live_key`, `unique_key`)
+	key := f.UniqueKey
 	switch index = "unique"; {
 	case f.UniqueKey != "":
 	case f.OrderKey != "":
 		return "order", `order_turn IN ({has_turn},{in_line}) AND order_key=` + s.quote(f.OrderKey) + ` ORDER BY order_turn`, nil
 	case f.LimitKey != "":
-		index, column, key = "limit", `{live_key}`, f.LimitKey
+		index = "limit"
+		column = `{live_key}`
+		key = f.LimitKey
 	case f.Schedule != "":
 		return "live", `{live_of}=` + s.quote(f.Schedule) + ` AND state<{done}`, nil
 	default:

@@ -268,7 +268,7 @@ func (s Claims) pick(c Claim, limit string) string {
 // pickIn is pick for the lane that an expression yields. Further conditions may follow that.
 func (s Claims) pickIn(c Claim, lane, limit string) string {
 	from := s.using("kind") + ` WHERE {kind_lane}=`
-	if c.OwnKindsOnly && len(c.Kinds) > 1 || !s.Indexed() {
+	if (c.OwnKindsOnly && len(c.Kinds) > 1) || !s.Indexed() {
 		from = s.using("claim") + ` WHERE {lane}=`
 	}
 	return ` FROM ` + from + lane + ` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`

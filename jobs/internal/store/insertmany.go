@@ -35,7 +35,8 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 		if err := w.flush(ctx); err != nil || !wantIDs {
 			return err
 		}
-		ids, duplicates = w.ids, w.duplicates
+		ids = w.ids
+		duplicates = w.duplicates
 		var members []edge
 		for i, j := range slices.Concat(runs...) {
 			if !duplicates[i] {
@@ -118,7 +119,8 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 }
 
 func (w *bulkWriter) flush(ctx context.Context) error {
-	tuples, args := w.tuples, w.args
+	tuples := w.tuples
+	args := w.args
 	w.tuples = nil
 	w.args = nil
 	w.size = 0

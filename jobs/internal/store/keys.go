@@ -124,7 +124,8 @@ func perKey[T any](ctx context.Context, s *Store, keys []string, fields func(*T)
 		i int
 		v T
 	}
-	all, size := map[string][]T{}, keysPerUnion
+	all := map[string][]T{}
+	size := keysPerUnion
 	if s.d == dialect.Postgres {
 		size = batchSize
 	}

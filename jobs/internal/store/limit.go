@@ -117,7 +117,9 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 		slices.SortFunc(jobs, func(a, b limited) int {
 			return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.runUS, b.runUS), cmp.Compare(a.id, b.id))
 		})
-		given, parked, full := move{change: givePlace, key: key}, move{change: park, key: key, again: true}, false
+		given := move{change: givePlace, key: key}
+		parked := move{change: park, key: key, again: true}
+		full := false
 		for _, j := range append(admitted[key], jobs...) {
 			if p.rules.Paused(j.queue) {
 				parked.ids = append(parked.ids, j.id)
@@ -131,7 +133,8 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 		m := given
 		m.again = len(given.ids) == page
 		if len(parked.ids) > 0 {
-			m, p.parks = parked, true
+			m = parked
+			p.parks = true
 		}
 		if len(m.ids) >= page && page < batchSize {
 			longer = append(longer, key)

@@ -109,7 +109,7 @@ func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) er
 		return err
 	}
 	var network *net.OpError
-	if !sent && (errors.Is(err, driver.ErrBadConn) || dialect.NotSent(err) || errors.As(err, &network) && network.Op == "dial") {
+	if !sent && (errors.Is(err, driver.ErrBadConn) || dialect.NotSent(err) || (errors.As(err, &network) && network.Op == "dial")) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)

@@ -42,7 +42,8 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 		return false, err
 	}
 	if r.and == "" || now < r.resetUS || now > r.resetUS+time.Hour.Microseconds() {
-		r.fromUS, r.resetUS = 0, now
+		r.fromUS = 0
+		r.resetUS = now
 	}
 	var ids []int64
 	and := r.and

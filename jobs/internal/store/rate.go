@@ -25,7 +25,8 @@ type starts struct {
 
 // room drops the entries that have expired and returns how many jobs may start now.
 func (w *window) room(now int64) int {
-	old, room := w.log, w.most
+	old := w.log
+	room := w.most
 	w.log = nil
 	for _, e := range old {
 		if e.At > now-w.interval {
@@ -39,7 +40,8 @@ func (w *window) room(now int64) int {
 func (w *window) add(at int64, n int) {
 	slice := w.interval/rateSlices + 1
 	if last := len(w.log) - 1; last >= 0 && w.log[last].At/slice == at/slice {
-		n, w.log = n+w.log[last].N, w.log[:last]
+		n = n + w.log[last].N
+		w.log = w.log[:last]
 	}
 	w.log = append(w.log, starts{at, n})
 }
@@ -70,7 +72,8 @@ func (s Claims) saveWindow(ctx context.Context, w *window, query string) error {
 
 // lockWindows returns the windows of a claim's queue and tenant. One without a limit has most=0.
 func (s Claims) lockWindows(ctx context.Context, c Claim) (queue, tenant *window, now int64, err error) {
-	queue, tenant = &window{}, &window{}
+	queue = &window{}
+	tenant = &window{}
 	if c.RateLimited {
 		err = s.one(ctx, `SELECT rate_max, rate_us, rate_log, {now} FROM nines_job_locks WHERE name=?`,
 			[]any{queueLock + c.Queue}, &queue.most, &queue.interval, &queue.stored, &now)

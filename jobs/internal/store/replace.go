@@ -65,7 +65,8 @@ type keyHolder struct {
 
 // lockHolder locks the job id, which had the key of j, unless id is 0.
 func (s Inserts) lockHolder(ctx context.Context, id int64, j NewJob) (keyHolder, error) {
-	h, overdue := keyHolder{state: Done}, false
+	h := keyHolder{state: Done}
+	overdue := false
 	lock := func(mode string) error {
 		return s.one(ctx, `SELECT state, position<>'', run_us<={start} AND `+waitStart+`+?<={start}
 			FROM {by_id} WHERE id=? AND unique_key IS NOT NULL `+mode,

@@ -99,11 +99,15 @@ func (s Nodes) RescueWaiting(ctx context.Context, a Attempt, v Verdict) (n int, 
 }
 
 func (s Nodes) rescue(ctx context.Context, orphans []Attempt, v Verdict, and string) (total int, err error) {
-	state, outcome, more := `{ready}`, OutRetryable, ``
+	state := `{ready}`
+	outcome := OutRetryable
+	more := ``
 	if v.Failed {
-		state, outcome = `{done}`, OutFailed
+		state = `{done}`
+		outcome = OutFailed
 	} else if v.Crashes >= SuspectCrashes {
-		state, more = `{scheduled}`, `, held={for_isolation}, run_us={now}+`+number(v.Delay.Microseconds())
+		state = `{scheduled}`
+		more = `, held={for_isolation}, run_us={now}+` + number(v.Delay.Microseconds())
 	}
 	history := s.concat(`errors`, s.asText(`attempt-uncounted`), "'\t'", s.asText(`{now}`), "'\t'", `node`,
 		"'\t\""+goneText+"\"\n'")

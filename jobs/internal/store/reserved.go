@@ -45,7 +45,7 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 	r.generation = r.s.generation()
 	// A test's clock hides the size of the pool. One connection is normal for SQLite, and a second
 	// one to ":memory:" is another database.
-	if r.s.Simulated() || r.s.d == dialect.SQLite && connbudget.Size(r.s.db) < 2 {
+	if r.s.Simulated() || (r.s.d == dialect.SQLite && connbudget.Size(r.s.db) < 2) {
 		return fn(r.s)
 	}
 	if r.share.Load() == nil {

@@ -63,7 +63,8 @@ func (s Events) Settle(ctx context.Context, c Changes) (n int, deferred bool, er
 	}
 	m, orders, orderErr := s.Keys().admitOrdered(ctx, c.Orders)
 	k, limits, limitErr := s.Keys().admitLimited(ctx, c.Limits)
-	left.Orders, left.Limits = orders, limits
+	left.Orders = orders
+	left.Limits = limits
 	return n + m + k, !left.Empty(), errors.Join(orderErr, limitErr, s.Defer(ctx, left))
 }
 
@@ -159,7 +160,7 @@ func (s Events) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, e
 		return n, false, err
 	}
 	dropped, err := s.dropEvents(ctx, ids)
-	return n, n > 0 || !deferred && dropped > 0, err
+	return n, n > 0 || (!deferred && dropped > 0), err
 }
 
 // dropEvents deletes those of the events that no other transaction is deleting.

@@ -45,7 +45,8 @@ func (s Schedules) EarliestWithSpec(ctx context.Context, prefix string) (name st
 // The most overdue come first, so that all are equally late when the scheduler is behind. It skips
 // locked rows, so it need not follow the order by name in which others lock them.
 func (s Schedules) LockDueSchedules(ctx context.Context, names []string, offset, limit int) (due []Schedule, now int64, err error) {
-	query, args := selectSchedules+scheduleIsDue, []any(nil)
+	query := selectSchedules + scheduleIsDue
+	args := []any(nil)
 	if len(names) > 0 {
 		var among string
 		among, args = s.amongNames(names)
@@ -141,10 +142,15 @@ const (
 
 func (slot *Slot) values(now int64) []any {
 	c := slot.Schedule
-	state, outcome, done, hold := Scheduled, OutPending, int64(0), NoHold
+	state := Scheduled
+	outcome := OutPending
+	done := int64(0)
+	hold := NoHold
 	switch {
 	case slot.Skipped != "":
-		state, outcome, done = Done, OutSkipped, now
+		state = Done
+		outcome = OutSkipped
+		done = now
 	case slot.Held:
 		hold = ForSlot
 	case c.LimitKey == "" && slot.RunUS <= now:

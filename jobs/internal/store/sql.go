@@ -56,7 +56,8 @@ func (s *Store) newMacros() *strings.Replacer {
 	}
 	pairs = append(pairs, "{key_free}", s.ifMySQL(keyFree, "1=1"))
 	if s.clock == nil {
-		now, start := clockSQL[s.d], clockSQL[s.d]
+		now := clockSQL[s.d]
+		start := clockSQL[s.d]
 		if s.d == dialect.Postgres {
 			start = `(SELECT ` + strings.Replace(now, "clock_", "statement_", 1) + `)`
 		}

@@ -77,12 +77,16 @@ func (s Sweeps) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, er
 		c.Orders, err = nextPage(ctx, s.Store, at, column[string], func(key string) Cursor { return Cursor{Key: key} },
 			`SELECT order_key FROM `+s.using("order")+` WHERE order_turn={in_line} AND order_key>? ORDER BY order_key`, at.Key)
 	case SweepLimited:
-		order, after, args := `kind, limit_key`, `limit_key IS NOT NULL AND (kind, limit_key)>(?,?)`, []any{at.Kind, at.Key}
+		order := `kind, limit_key`
+		after := `limit_key IS NOT NULL AND (kind, limit_key)>(?,?)`
+		args := []any{at.Kind, at.Key}
 		if s.d == dialect.MySQL {
-			order, after = `live_limit, kind`, `(live_limit>? OR live_limit=? AND kind>?)`
+			order = `live_limit, kind`
+			after = `(live_limit>? OR live_limit=? AND kind>?)`
 			args = []any{at.Key, at.Key, at.Kind}
 			if *at == (Cursor{}) {
-				after, args = `live_limit IS NOT NULL`, nil // a tab sorts before the padded empty string
+				after = `live_limit IS NOT NULL`
+				args = nil // a tab sorts before the padded empty string
 			}
 		}
 		c.Limits, err = nextPage(ctx, s.Store, at, func(k *LimitKey) []any { return []any{&k.Kind, &k.Key} },
@@ -123,7 +127,8 @@ type heldJob struct {
 
 // sweepHeld calls fn with the next page of the jobs that have a hold.
 func (s Sweeps) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(context.Context, []heldJob) (int, error)) (int, error) {
-	where, order := `{held}=`, `{waits_us}, id`
+	where := `{held}=`
+	order := `{waits_us}, id`
 	if hold == ForBatch {
 		where = `{blocked_by}=`
 	}

@@ -98,7 +98,8 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 		}
 		if end {
 			add(Turn{})
-			whole, after = whole || last == "", low
+			whole = whole || last == ""
+			after = low
 		}
 	}
 	// An unused share would cost each tenant a second claim.
@@ -138,7 +139,8 @@ func (s Tenants) NewestID(ctx context.Context) (id int64, err error) {
 // has read. all is false if there were too many jobs to read.
 func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (tenants []string, newest int64, all bool, err error) {
 	const page = 10 * batchSize
-	newest, jobs := after, 0
+	newest = after
+	jobs := 0
 	err = s.each(ctx, `SELECT queue, max(id), count(*) FROM (SELECT queue, id FROM {by_id} WHERE id>`+number(after)+`
 		ORDER BY id LIMIT `+s.limit(page)+`) page GROUP BY queue`, nil, func(rows *sql.Rows) error {
 		var lane string
@@ -148,7 +150,8 @@ func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (ten
 		if q, tenant := SplitLane(lane); q == queue {
 			tenants = append(tenants, tenant)
 		}
-		newest, jobs = max(newest, id), jobs+n
+		newest = max(newest, id)
+		jobs = jobs + n
 		return err
 	})
 	return tenants, newest, jobs < page, err

@@ -75,7 +75,7 @@ func (s Inserts) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, erro
 	}
 	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)`+
 		s.ifMySQL(``, ` ON CONFLICT DO NOTHING`), name, id, expires)
-	if n == 1 || err != nil && !s.duplicateKey(err) {
+	if n == 1 || (err != nil && !s.duplicateKey(err)) {
 		return id, err
 	}
 	// Another job was enqueued and has finished since the first query's snapshot.

@@ -35,7 +35,8 @@ func (s Inserts) mayRewrite(ctx context.Context, table, column string) (bool, er
 // row with a placeholder that sorts just before the key, and then updates it to the key. If that
 // fails, the primary key is not locked, and the locked gap reaches back only to the placeholder.
 func (s Inserts) insertViaPlaceholder(ctx context.Context, j NewJob) (int64, error) {
-	key, draft := s.storedKey(j.UniqueKey), j
+	key := s.storedKey(j.UniqueKey)
+	draft := j
 	draft.UniqueKey = placeholder(key, time.Now())
 	own, err := s.insertRow(ctx, draft)
 	if err != nil {

@@ -109,7 +109,9 @@ func New(cfg Config) *Bus {
 func (b *Bus) Run(ctx context.Context, id string, timeout time.Duration) {
 	e := &b.env
 	e.mu.Lock()
-	e.ctx, e.ID, e.Timeout = ctx, id, timeout
+	e.ctx = ctx
+	e.ID = id
+	e.Timeout = timeout
 	e.mu.Unlock()
 	changed := func() { wake.Send(b.members.stale) }
 	defer e.follow(ctx, inboxTopic+e.ID, b.inbox.receive, func() {})()

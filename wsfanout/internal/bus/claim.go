@@ -24,7 +24,8 @@ func (c *claim) observe(waited time.Duration, stored bool) {
 	if since := now.Add(-waited); stored {
 		c.until = time.Time{}
 	} else if now.After(c.until) || since.Before(c.since) {
-		c.since, c.until = since, now.Add(interval)
+		c.since = since
+		c.until = now.Add(interval)
 	}
 }
 

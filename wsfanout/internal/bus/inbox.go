@@ -112,7 +112,8 @@ func (in *inbox) transmit(ctx context.Context, to string, p *peer) {
 		select {
 		case <-ctx.Done():
 		case <-acked:
-			tries, since = 0, time.Now()
+			tries = 0
+			since = time.Now()
 		case <-time.After(backoff.Delay(tries, interval/2, 4*interval)):
 			tries++
 		}
@@ -168,13 +169,14 @@ func (in *inbox) accept(s *stream, k *packet) {
 // introduce pings the members of the list that this hub has entered, until they have it. A removed
 // member may only be cut off, so it counts until its last read is too old for a roll call.
 func (in *inbox) introduce(ctx context.Context, l *list) {
-	m, unaware, began := in.members, slices.Clone(l.ids), time.Now()
+	m, unaware := in.members, slices.Clone(l.ids)
+	began := time.Now()
 	poll(ctx, func() bool {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		unaware = slices.DeleteFunc(unaware, func(id string) bool {
 			return id == in.ID || in.peerLocked(id).version >= l.Version ||
-				!m.current.Load().has(id) && time.Since(began) > maxOutage
+				(!m.current.Load().has(id) && time.Since(began) > maxOutage)
 		})
 		for _, id := range unaware {
 			in.sendTo(id, packet{Ping: true})

@@ -139,7 +139,8 @@ func (j *journal) write(ctx context.Context) {
 
 // storePage appends a page without modifying it. It returns the Log.ID, or "" if ctx ends first.
 func (j *journal) storePage(ctx context.Context, p *page) string {
-	own, began := &page{Lost: p.Lost, Notices: slices.Clone(p.Notices)}, time.Now()
+	own := &page{Lost: p.Lost, Notices: slices.Clone(p.Notices)}
+	began := time.Now()
 	if !j.retry(ctx, func(ctx context.Context) error { return j.writePage(ctx, own, began) }) {
 		return ""
 	}
@@ -154,7 +155,8 @@ func (j *journal) writePage(ctx context.Context, p *page, began time.Time) error
 	if err != nil {
 		return err
 	}
-	p.After, p.store = lastNumber(l, 0), l.ID
+	p.After = lastNumber(l, 0)
+	p.store = l.ID
 	for i, n := range p.Notices {
 		p.Notices[i].Age = time.Since(n.at)
 	}
@@ -209,7 +211,8 @@ func (j *journal) begin(ctx context.Context) error {
 	var lineage hint.Lineage
 	l, err := j.Broker.Last(hint.WithLineage(ctx, &lineage), journalTopic)
 	j.rollCall.enabled = lineage.Reported
-	j.store, j.newest = l.ID, l.Newest
+	j.store = l.ID
+	j.newest = l.Newest
 	j.last.Store(lastNumber(l, 0))
 	return err
 }
@@ -237,7 +240,8 @@ func (j *journal) watch(ctx context.Context) {
 // verify handles the entries that this hub lacks, and finds out whether any are gone.
 func (j *journal) verify(ctx context.Context) error {
 	check, last := j.checks.Load(), j.last.Load()
-	began, roll := time.Now(), j.members.current.Load()
+	began := time.Now()
+	roll := j.members.current.Load()
 	j.lost = j.rollCall.refuted(roll) || j.lost
 	var lineage hint.Lineage
 	l, err := j.Broker.Read(hint.WithLineage(ctx, &lineage), journalTopic, last)
@@ -249,7 +253,8 @@ func (j *journal) verify(ctx context.Context) error {
 			j.rollCall.proven = roll
 		}
 		l, err = j.Broker.Read(ctx, journalTopic, 0)
-		j.lost, last = j.lost || !complete || l.ID != next, 0
+		j.lost = j.lost || !complete || l.ID != next
+		last = 0
 	}
 	if err != nil {
 		return err
@@ -260,16 +265,17 @@ func (j *journal) verify(ctx context.Context) error {
 	}
 	// A log that is empty or has begun again may have had entries that the broker has discarded.
 	discarded := l.Oldest > max(j.newest, last)+1
-	j.lost = j.lost || len(l.Entries) == 0 && discarded
+	j.lost = j.lost || (len(l.Entries) == 0 && discarded)
 	for _, e := range l.Entries {
 		after, complete := j.handle(e)
-		j.lost = j.lost || !complete || after == 0 && discarded || after != 0 && after != last
+		j.lost = j.lost || !complete || (after == 0 && discarded) || (after != 0 && after != last)
 		last = e.Number
 	}
 	if l.ID != j.store || last > j.last.Load() {
 		j.last.Store(last)
 	}
-	j.store, j.newest = l.ID, l.Newest
+	j.store = l.ID
+	j.newest = l.Newest
 	if j.lost { // The list may be lost too.
 		j.doubt()
 		if err := j.members.refresh(ctx); err != nil {
@@ -277,6 +283,8 @@ func (j *journal) verify(ctx context.Context) error {
 		}
 	}
 	j.Handler.Verified(check, j.lost)
-	j.lost, j.rollCall.readAt, j.rollCall.roll = false, began, roll
+	j.lost = false
+	j.rollCall.readAt = began
+	j.rollCall.roll = roll
 	return nil
 }

@@ -101,7 +101,7 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	next.Legacy = cmp.Or(stored.Legacy, stored.Version, 1)
 	maps.Copy(next.Members, stored.Members)
 	maps.DeleteFunc(next.Members, func(id string, _ bool) bool {
-		return slices.Contains(failed, id) || id == m.ID && m.leaving.Load()
+		return slices.Contains(failed, id) || (id == m.ID && m.leaving.Load())
 	})
 	if !stored.has(m.ID) { // The append may succeed although it returns an error.
 		m.joined.Store(math.MaxUint64)
@@ -115,7 +115,8 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	}
 	// Lists that went unread with the previous store count as a change.
 	unread := lineage.Reported && log.ID != m.store && (lineage.Previous != m.store || lineage.Newest > m.newest)
-	m.store, m.newest = log.ID, log.Newest
+	m.store = log.ID
+	m.newest = log.Newest
 	joined := next.has(m.ID) && m.joined.CompareAndSwap(math.MaxUint64, next.Version)
 	if joined || unread || next.Version != known.Version || !maps.Equal(next.Members, known.Members) {
 		next.ids = slices.Sorted(maps.Keys(next.Members))

@@ -57,7 +57,7 @@ func digestOf(name string) string {
 func (id *EventID) Take(name string) (Cursor, bool) {
 	digest := digestOf(name)
 	for i, t := range id.Topics {
-		if t.digest == digest || t.digest == "" && t.Name == name {
+		if t.digest == digest || (t.digest == "" && t.Name == name) {
 			id.Topics = slices.Delete(id.Topics, i, i+1)
 			return t.Cursor, true
 		}
@@ -133,7 +133,8 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 		b = binary.AppendUvarint(binary.AppendUvarint(b, p.Epoch.N), p.Offset)
 	}
 	for _, t := range id.Topics {
-		start, c := len(b), t.Cursor
+		start := len(b)
+		c := t.Cursor
 		switch b = append(b, 0); {
 		case t.ByServer && names:
 			b[start] |= hasName
@@ -192,7 +193,8 @@ func unpack(b []byte) (id EventID, err error) {
 	number := func() uint64 {
 		u, n := binary.Uvarint(b)
 		if n <= 0 {
-			b, err = nil, errText
+			b = nil
+			err = errText
 			return 0
 		}
 		b = b[n:]
@@ -200,7 +202,8 @@ func unpack(b []byte) (id EventID, err error) {
 	}
 	take := func(n uint64) (s string) {
 		if n > uint64(len(b)) {
-			b, err = nil, errText
+			b = nil
+			err = errText
 			return ""
 		}
 		s, b = string(b[:n]), b[n:]
@@ -241,7 +244,7 @@ func unpack(b []byte) (id EventID, err error) {
 			t.Cursor.Seen = []Position{position()}
 		}
 		t.Cursor.Last = text()
-		if t.Cursor.IsZero() || t.Name == "" && t.ByServer {
+		if t.Cursor.IsZero() || (t.Name == "" && t.ByServer) {
 			err = errText
 		}
 		id.Topics = append(id.Topics, t)

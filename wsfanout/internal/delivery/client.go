@@ -47,7 +47,9 @@ type Memberships struct {
 }
 
 // Paused reports whether delivery from the connection's topics is suspended.
-func (c *Client) Paused() bool { return c.Held || c.Lapsed || c.Suspended != nil && c.Suspended.Load() }
+func (c *Client) Paused() bool {
+	return c.Held || c.Lapsed || (c.Suspended != nil && c.Suspended.Load())
+}
 
 // hasPresence reports whether the connection's user counts as present in its topics.
 func (c *Client) hasPresence() bool { return !c.InProcess || c.Owner.User() != "" }

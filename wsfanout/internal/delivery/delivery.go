@@ -116,8 +116,13 @@ type step struct {
 // New returns a Delivery. The caller must run ServeLarge.
 func New(up Upstream, cfg Config) *Delivery {
 	return &Delivery{
-		up: up, cfg: cfg, log: cfg.Logger, pool: cfg.Pool, done: cfg.Done,
-		filler: gapFiller{log: cfg.Logger, fn: cfg.Fill}, Count: new(Counters),
+		up:        up,
+		cfg:       cfg,
+		log:       cfg.Logger,
+		pool:      cfg.Pool,
+		done:      cfg.Done,
+		filler:    gapFiller{log: cfg.Logger, fn: cfg.Fill},
+		Count:     new(Counters),
 		starting:  map[*Subscriber]chan struct{}{},
 		Topics:    map[string]*Topic{},
 		attached:  map[home.ClientID]*Subscriber{},
@@ -199,7 +204,8 @@ func (d *Delivery) drainLocked() {
 			d.stepsMu.Unlock()
 			return
 		}
-		d.steps, d.spare = d.spare, nil
+		d.steps = d.spare
+		d.spare = nil
 		d.stepsMu.Unlock()
 		for _, s := range steps {
 			switch e := s.event.(type) {

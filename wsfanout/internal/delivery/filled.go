@@ -43,7 +43,7 @@ type filledMessage struct {
 func (m filledMessage) matches(rec *wire.Record) bool {
 	age := time.Since(m.at)
 	samePosition := m.pos.Offset == rec.Offset && m.pos.Epoch == rec.Epoch.String()
-	if samePosition || m.pos.Epoch == "" && age < publishDelay {
+	if samePosition || (m.pos.Epoch == "" && age < publishDelay) {
 		return true
 	}
 	env, err := DecodeEnvelope(rec.Data)
@@ -56,7 +56,8 @@ func (f *filledSet) add(messages []Message, before, after uint64) {
 		f.later = map[string]filledMessage{}
 	}
 	if f.upTo == nil || len(f.upTo) > maxFilled {
-		f.upTo, f.end = map[string]uint64{}, 0
+		f.upTo = map[string]uint64{}
+		f.end = 0
 	}
 	f.at = time.Now()
 	for _, m := range messages {
@@ -88,7 +89,7 @@ func (f *filledSet) repeats(rec *wire.Record) bool {
 		return false
 	}
 	m, ok := f.later[rec.ID]
-	return rec.Offset <= f.upTo[rec.ID] || ok && m.matches(rec)
+	return rec.Offset <= f.upTo[rec.ID] || (ok && m.matches(rec))
 }
 
 // passed notes that the subscription has moved past a record, and forgets what no later record can

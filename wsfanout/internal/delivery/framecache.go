@@ -28,8 +28,8 @@ func (p *preparedFrame) skipFrame(topic string, rec *wire.Record) *sock.Frame {
 // Excludes reports whether ExceptUsers or ExceptConns lists the connection.
 func (e *Envelope) Excludes(c *Client) bool {
 	// A Subscription without a user is not one of the anonymous visitors.
-	return len(e.ExceptUsers) > 0 && slices.Contains(e.ExceptUsers, c.Owner.User()) && c.hasPresence() ||
-		len(e.ExceptConns) > 0 && slices.Contains(e.ExceptConns, c.Owner.ID())
+	return (len(e.ExceptUsers) > 0 && slices.Contains(e.ExceptUsers, c.Owner.User()) && c.hasPresence()) ||
+		(len(e.ExceptConns) > 0 && slices.Contains(e.ExceptConns, c.Owner.ID()))
 }
 
 // frameCache caches the frames of retained records, for subscribers that catch up at the same
@@ -58,7 +58,8 @@ func (d *Delivery) prepareLocked(t *Topic, rec *wire.Record) *preparedFrame {
 	if rec.Kind == wire.Gap || rec.Kind == wire.Ephemeral {
 		return d.encodeLocked(t, rec)
 	}
-	k, key := &d.frameCache, frameKey{t.name, rec.ID, rec.Position}
+	k := &d.frameCache
+	key := frameKey{t.name, rec.ID, rec.Position}
 	if p := k.frames[key]; p != nil {
 		return p
 	}

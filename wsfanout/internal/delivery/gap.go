@@ -56,7 +56,10 @@ func (s *Subscriber) lastMessageID() string {
 // gap describes a gap that begins at the subscription's position.
 func (s *Subscriber) gap(reason string) Gap {
 	g := Gap{
-		Owner: s.conn.Owner, Topic: s.topic.name, Reason: reason, After: s.lastMessageID(),
+		Owner:    s.conn.Owner,
+		Topic:    s.topic.name,
+		Reason:   reason,
+		After:    s.lastMessageID(),
 		Position: frame.Position{Epoch: s.pos.Epoch.String(), Offset: s.pos.Offset},
 	}
 	if text, ok := strings.CutPrefix(s.lastID, startPrefix); ok {

@@ -89,7 +89,9 @@ func (d *Delivery) queueFillLocked(lane *fillLane, p *pendingFill) bool {
 	p.id = s.id
 	p.queued = time.Now()
 	lane.queue = append(lane.queue, p)
-	s.state, s.replay, s.slow = stateFilling, true, false
+	s.state = stateFilling
+	s.replay = true
+	s.slow = false
 	s.trackLag()
 	return true
 }
@@ -167,7 +169,9 @@ func (d *Delivery) nextFillLocked(lane *fillLane) *pendingFill {
 func (d *Delivery) finishFillLocked(
 	p *pendingFill, messages []Message, frames []*sock.Frame, err error, before cursor.Position,
 ) {
-	s, topic, report := p.sub, p.gap.Topic, p.report
+	s := p.sub
+	topic := p.gap.Topic
+	report := p.report
 	if d.attached[p.id] != s {
 		return
 	}

@@ -299,6 +299,7 @@ func (d *Delivery) unblockPublishersLocked(t *Topic) {
 func (d *Delivery) dropTopicLocked(t *Topic) {
 	delete(d.Topics, t.name)
 	d.backlog.Add(int64(-len(t.queue)))
-	t.queue, t.served = nil, 0
+	t.queue = nil
+	t.served = 0
 	d.unblockPublishersLocked(t)
 }

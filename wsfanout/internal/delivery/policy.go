@@ -87,14 +87,21 @@ func (d *Delivery) closeSlowLocked(s *Subscriber) {
 // dropGapLocked skips to the end of the ring and reports a gap.
 func (d *Delivery) dropGapLocked(s *Subscriber) {
 	at, ok := d.up.Position(s.topic.name)
-	s.state, s.slow = stateLive, false
+	s.state = stateLive
+	s.slow = false
 	if !ok || at == s.pos {
 		return
 	}
 	d.Count.Gaps.Add(1)
 	s.pos = at
-	s.conn.Sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Gap, Topic: s.topic.name, Reason: reasonSlow, After: s.lastMessageID(),
-		Epoch: at.Epoch.String(), Offset: at.Offset})))
+	s.conn.Sock.Send(sock.Text(frame.Marshal(frame.Server{
+		Type:   frame.Gap,
+		Topic:  s.topic.name,
+		Reason: reasonSlow,
+		After:  s.lastMessageID(),
+		Epoch:  at.Epoch.String(),
+		Offset: at.Offset,
+	})))
 }
 
 // conflateLocked queues the newest record of each key. It returns false if the socket is full.
@@ -106,7 +113,8 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 		}
 	}
 	// Each run of superseded records in one epoch becomes a single skip frame.
-	run, end := 0, (*wire.Record)(nil)
+	run := 0
+	end := (*wire.Record)(nil)
 	sendSkip := func() bool {
 		if run == 0 {
 			return true
@@ -115,7 +123,8 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 		if !s.conn.Sock.Offer(f, lane) {
 			return false
 		}
-		s.pos, run = end.Position, 0
+		s.pos = end.Position
+		run = 0
 		return true
 	}
 	for _, rec := range records {
@@ -125,7 +134,8 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 			return false
 		}
 		if superseded {
-			run, end = run+1, rec
+			run = run + 1
+			end = rec
 			d.Count.Conflated.Add(1)
 			continue
 		}
@@ -139,7 +149,7 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 // sendEphemeralLocked delivers an ephemeral message unless the socket is full. With Conflate, the
 // newest message of each key is delivered later.
 func (d *Delivery) sendEphemeralLocked(s *Subscriber, p *preparedFrame, lane sock.Lane) {
-	if p == nil || s.state != stateLive && s.state != stateBehind || p.env.Excludes(s.conn) {
+	if p == nil || (s.state != stateLive && s.state != stateBehind) || p.env.Excludes(s.conn) {
 		return
 	}
 	if s.firstMissed == 0 && !s.conn.Paused() && s.conn.Sock.OfferOnce(&p.frame, lane) {

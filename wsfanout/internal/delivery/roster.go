@@ -58,7 +58,8 @@ func presenceFrame(topic string, u presence.Users) *sock.Frame {
 	if u.All {
 		f.Users = u.Join
 	} else {
-		f.Join, f.Leave = u.Join, u.Leave
+		f.Join = u.Join
+		f.Leave = u.Leave
 	}
 	return sock.Text(frame.Marshal(f))
 }

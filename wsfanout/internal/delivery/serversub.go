@@ -63,7 +63,8 @@ func (d *Delivery) AttachForClientLocked(
 		return d.AttachLocked(c, topic, opts, at, ref)
 	}
 	err := d.AttachLocked(c, topic, opts, cursor.Cursor{Pos: s.start.pos}, ref)
-	s.lastID, s.start.claimed = s.start.marker, true
+	s.lastID = s.start.marker
+	s.start.claimed = true
 	return err
 }
 
@@ -77,9 +78,12 @@ func (s *Subscriber) applyStartPoint(a home.Answer) *home.Answer {
 	if a.Kind == home.Gapped && !o.recent {
 		return &a
 	}
-	o.pos, a.Kind = a.Start, home.Fresh
+	o.pos = a.Start
+	a.Kind = home.Fresh
 	if o.late {
-		s.pos, a.Kind, a.Reason = cursor.Position{}, home.Gapped, home.ReasonUnverified
+		s.pos = cursor.Position{}
+		a.Kind = home.Gapped
+		a.Reason = home.ReasonUnverified
 	}
 	return &a
 }
@@ -91,9 +95,12 @@ func (d *Delivery) sendOlderLocked(s *Subscriber, response frame.Server, older [
 	s.conn.send(response)
 	for _, m := range older {
 		b := frame.AppendMessage(nil, frame.Fill, s.topic.name, m.Position.Epoch, m.Position.Offset, m.ID, m.Data)
-		s.fills, s.lastID = append(s.fills, sock.Text(b)), m.ID
+		s.fills = append(s.fills, sock.Text(b))
+		s.lastID = m.ID
 	}
-	s.state, s.answered, s.filled = stateBehind, true, &filledSet{}
+	s.state = stateBehind
+	s.answered = true
+	s.filled = &filledSet{}
 	d.sendRosterLocked(s)
 	d.catchUpLocked(s)
 }
@@ -120,7 +127,8 @@ func (c *Client) MarkLateLocked(topics []string) (late *Subscriber) {
 			if s.start == nil { // The client made this subscription.
 				s.start = &startPoint{marker: s.lastID, claimed: true}
 			}
-			s.start.late, late = true, s
+			s.start.late = true
+			late = s
 		}
 	}
 	return late
@@ -136,5 +144,5 @@ type RecentStart struct {
 
 // covers reports whether a subscription from r includes everything after p.
 func (r *RecentStart) covers(p cursor.Position) bool {
-	return p.IsZero() || p.Offset >= r.Offset && slices.Contains(r.Epochs, p.Epoch.String())
+	return p.IsZero() || (p.Offset >= r.Offset && slices.Contains(r.Epochs, p.Epoch.String()))
 }

@@ -75,7 +75,8 @@ func (d *Delivery) FlushShard(s *Shard) {
 func (d *Delivery) drainShardLocked(s *Shard) {
 	s.mu.Lock()
 	events := s.events
-	s.events, s.spare = s.spare, nil
+	s.events = s.spare
+	s.spare = nil
 	s.mu.Unlock()
 	for _, e := range events {
 		d.handleEventLocked(e.Topic, topicEvent{deliver: e})

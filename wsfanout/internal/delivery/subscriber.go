@@ -71,7 +71,7 @@ type Subscriber struct {
 // that cursor. The engine's answer arrives in handleAnswerLocked. ref is the client's number for
 // the request, or 0 if the server subscribes.
 func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor.Cursor, ref uint64) error {
-	if c.Unregistered || c.Subs[topic] == nil && c.Sock.Closing() {
+	if c.Unregistered || (c.Subs[topic] == nil && c.Sock.Closing()) {
 		return nil
 	}
 	s := c.Subs[topic]
@@ -207,7 +207,8 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 		}
 	case s.reattached:
 	case a.Kind == home.Fresh:
-		f.Kind, f.Start = frame.Fresh, s.lastID
+		f.Kind = frame.Fresh
+		f.Start = s.lastID
 		d.Count.Fresh.Add(1)
 		if len(older) > 0 {
 			d.sendOlderLocked(s, f, older)
@@ -219,13 +220,15 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 		d.Count.Resumed.Add(1)
 		c.Sock.Send(sock.Text(frame.Marshal(f)))
 	default:
-		f.Kind, f.Reason, f.After = frame.Lost, a.Reason, s.lastMessageID()
+		f.Kind = frame.Lost
+		f.Reason, f.After = a.Reason, s.lastMessageID()
 		d.reportGapLocked(s, f, a.Start)
 		if s.state == stateFilling {
 			return
 		}
 	}
-	s.state, s.answered = stateLive, true
+	s.state = stateLive
+	s.answered = true
 	d.sendRosterLocked(s)
 	if c.Paused() {
 		s.state = stateBehind // delivery resumes when the socket is released
@@ -255,8 +258,14 @@ func spanOf(a *home.Answer) string {
 func (d *Delivery) deliverLocked(s *Subscriber, e *topicEvent, lane sock.Lane) {
 	// A subscriber that has caught up from the ring is past the gap.
 	if g := e.deliver.Gap; g != nil && s.state == stateLive && s.pos == g.From && !d.pageOverGapLocked(s, g.Reason) {
-		d.reportGapLocked(s, frame.Server{Type: frame.Gap, Topic: s.topic.name, Reason: g.Reason, After: s.lastMessageID(),
-			Epoch: g.Start.Epoch.String(), Offset: g.Start.Offset}, g.Start)
+		d.reportGapLocked(s, frame.Server{
+			Type:   frame.Gap,
+			Topic:  s.topic.name,
+			Reason: g.Reason,
+			After:  s.lastMessageID(),
+			Epoch:  g.Start.Epoch.String(),
+			Offset: g.Start.Offset,
+		}, g.Start)
 	}
 	if s.state == stateBehind {
 		d.detectSlowLocked(s)
@@ -326,8 +335,16 @@ func (d *Delivery) sendRecordLocked(s *Subscriber, rec *wire.Record, p *prepared
 		if c.Sock.Full() {
 			return false
 		}
-		d.reportGapLocked(s, frame.Server{Type: frame.Gap, Topic: s.topic.name, Reason: string(rec.Data), After: s.lastMessageID(), ID: rec.ID, N: 1,
-			Epoch: rec.Epoch.String(), Offset: rec.Offset}, rec.Position)
+		d.reportGapLocked(s, frame.Server{
+			Type:   frame.Gap,
+			Topic:  s.topic.name,
+			Reason: string(rec.Data),
+			After:  s.lastMessageID(),
+			ID:     rec.ID,
+			N:      1,
+			Epoch:  rec.Epoch.String(),
+			Offset: rec.Offset,
+		}, rec.Position)
 		return true
 	case p.env.Excludes(c) || s.filled.repeats(rec):
 		if !c.Sock.Offer(p.skipFrame(s.topic.name, rec), lane) {
@@ -358,7 +375,9 @@ func (d *Delivery) reattachLocked(s *Subscriber) {
 		d.log.Error("subscription lost", "topic", s.topic.name, "error", err)
 	}
 
-	s.filled, s.reattached, s.answered = filled, true, true
+	s.filled = filled
+	s.reattached = true
+	s.answered = true
 	s.lag = lag
 	s.skippedTo = skippedTo
 }
@@ -437,7 +456,8 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 			d.awaitDrainLocked(s)
 			return
 		}
-		s.fills, s.answered = s.fills[1:], true
+		s.fills = s.fills[1:]
+		s.answered = true
 		d.Count.Delivered.Add(1)
 	}
 	s.fills = nil // Even an empty slice would keep the frames in memory.
@@ -470,7 +490,8 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 				continue
 			}
 			if s.state == stateLive {
-				s.replay, s.slow = false, false
+				s.replay = false
+				s.slow = false
 			}
 		case policy == DropGap && !s.replay:
 			d.dropGapLocked(s)

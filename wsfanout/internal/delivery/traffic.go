@@ -17,7 +17,8 @@ type topicTraffic struct {
 func (t *topicTraffic) sample(now time.Duration) float32 {
 	switch elapsed := now - t.sampledAt; {
 	case t.sampledAt == 0:
-		t.messages, t.sampledAt = 0, now
+		t.messages = 0
+		t.sampledAt = now
 	case elapsed >= minSampleInterval:
 		*t = topicTraffic{rate: float32(float64(t.messages) / elapsed.Seconds()), sampledAt: now}
 	}

@@ -33,11 +33,13 @@ func (t *Topic) Cursor() cursor.Cursor {
 
 // Request records that a subscribe request with ref is about to be sent, and returns its cursor.
 func (t *Topic) Request(ref uint64) string {
-	t.cur, t.fills = t.Cursor(), 0
+	t.cur = t.Cursor()
+	t.fills = 0
 	if t.cur.IsZero() {
 		t.cur = t.serverStart
 	}
-	t.Ref, t.Live = ref, false
+	t.Ref = ref
+	t.Live = false
 	return t.cur.String()
 }
 
@@ -78,7 +80,8 @@ func (t *Topic) start(f *frame.Server, at cursor.Position) Verdict {
 	case f.Kind == frame.Resumed:
 		f.Kind = frame.Fresh // the subscriber itself gave no cursor
 	}
-	t.cur, t.serverStart = t.serverStart, cursor.Cursor{}
+	t.cur = t.serverStart
+	t.serverStart = cursor.Cursor{}
 	return Deliver
 }
 
@@ -101,7 +104,8 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 	fresh := true
 	switch {
 	case f.Type == frame.Subscribed:
-		t.Ref, t.Live = 0, true
+		t.Ref = 0
+		t.Live = true
 		t.cur.Start(at)
 		if f.Start != "" {
 			t.cur.Last = f.Start
@@ -121,7 +125,8 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 	case f.Type == frame.Fill:
 		t.fills = max(0, t.fills-1)
 		if f.ID != "" {
-			t.cur.Last, t.beforeGap.Last = f.ID, f.ID
+			t.cur.Last = f.ID
+			t.beforeGap.Last = f.ID
 		}
 	}
 	switch f.Type {

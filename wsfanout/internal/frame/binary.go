@@ -62,7 +62,8 @@ func EncodeCall(f Client, data []byte, allowBinary bool) (b []byte, binary bool)
 	case allowBinary && (padded || !embeddable(data)):
 		return slices.Concat(Marshal(f), []byte("\n"), data), true
 	case padded && utf8.Valid(data):
-		f.Data, f.Text = Marshal(string(data)), true
+		f.Data = Marshal(string(data))
+		f.Text = true
 		return Marshal(f), false
 	}
 	return WithData(f, data), false

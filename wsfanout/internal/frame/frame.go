@@ -282,7 +282,8 @@ func (s *Server) Decode(b []byte) (data []byte, err error) {
 		return nil, err
 	}
 	if s.Exact != "" {
-		data, s.Exact = []byte(s.Exact), ""
+		data = []byte(s.Exact)
+		s.Exact = ""
 		return data, nil
 	}
 	if _, rest, ok := bytes.Cut(b, []byte(dataKey)); ok && !s.Text && !s.Base64 && len(rest)-1 > len(s.Data) {

@@ -111,7 +111,7 @@ func (c *copyLog) needsSource(id string) bool {
 // inActivePair reports whether this node is the leader or the replica of the active term, and must
 // therefore complete its copy.
 func (p *partition) inActivePair() bool {
-	return p.copy != nil && (p.role == leading || p.role == idle && p.active.Replica == p.node.cfg.ID && p.copy.term == p.active.Term)
+	return p.copy != nil && (p.role == leading || (p.role == idle && p.active.Replica == p.node.cfg.ID && p.copy.term == p.active.Term))
 }
 
 // backfill requests older records, newest first (R22). A partition has one batch in flight. The
@@ -119,7 +119,8 @@ func (p *partition) inActivePair() bool {
 // is waiting. Equal positions mean equal records on all nodes, so any response fits if it ends
 // where the ring begins.
 func (p *partition) backfill() {
-	n, c := p.node, p.copy
+	n := p.node
+	c := p.copy
 	if f := p.fetch; f != nil && f.retryAt > n.now && (!f.inFlight || n.isMember(f.from)) {
 		return
 	}
@@ -161,13 +162,15 @@ func (p *partition) backfill() {
 // fetchFrom sends a batch to the i-th source, beginning with the topics that subscriptions wait
 // for.
 func (p *partition) fetchFrom(i int) {
-	n, c, d := p.node, p.copy, &p.copy.backfill
+	n := p.node
+	c := p.copy
+	d := &p.copy.backfill
 	f := &fetchBatch{from: d.sources[i].id, awaited: map[string]Position{}, retryAt: n.now + fetchTimeout, inFlight: true}
 	request := func(l *topicLog) {
 		if l == nil || l.sources&(1<<i) == 0 {
 			return
 		}
-		if size, _ := n.limits(l); int(l.bytes) >= size || n.nearBudget && l.count > 0 {
+		if size, _ := n.limits(l); int(l.bytes) >= size || (n.nearBudget && l.count > 0) {
 			c.dropSources(l, allSources)
 		} else if _, asked := f.awaited[l.name]; !asked {
 			f.awaited[l.name] = l.base()
@@ -231,7 +234,9 @@ func (c *Config) chunk() int { return min(maxBackfillBytes, c.HotBytes) }
 
 // onBackfill handles the response to one FETCH, and sends the next batch after the last response.
 func (p *partition) onBackfill(from string, m *wire.Backfill) {
-	n, c, f := p.node, p.copy, p.fetch
+	n := p.node
+	c := p.copy
+	f := p.fetch
 	if f == nil || f.from != from {
 		return
 	}
@@ -275,9 +280,11 @@ func (p *partition) applyBackfill(l *topicLog, m *wire.Backfill) bool {
 	case l.base() != m.Before || !m.Follows():
 		c.dropSources(l, allSources) // the ring was trimmed meanwhile, or the response has a hole
 	case len(m.Records) > 0:
-		base, records := m.Base, m.Records
+		base := m.Base
+		records := m.Records
 		for len(records) > 0 && base.Offset < l.startOffset {
-			base, records = records[0].Position, records[1:]
+			base = records[0].Position
+			records = records[1:]
 		}
 		before := l.bytes
 		l.prepend(base, records, p.node.now, &c.used)

@@ -96,7 +96,7 @@ func (c *copyLog) beginEpoch(term Term, verified bool) {
 // extends reports whether this log contains that of a copy with the given term and length, apart
 // from trimmed records and forgotten topics.
 func (c *copyLog) extends(term Term, length uint64) bool {
-	return !term.IsZero() && (term == c.term && length <= c.length || term == c.parent && length <= c.parentLength)
+	return !term.IsZero() && ((term == c.term && length <= c.length) || (term == c.parent && length <= c.parentLength))
 }
 
 // internEpochs returns a pointer to a value that equals e. Topics with a single epoch share one,
@@ -174,8 +174,9 @@ func (c *copyLog) topicAfter(topic string, prev Position, now time.Duration) *to
 // forget releases a topic that the caller removes from the table. It raises the floor to the
 // topic's end, so that none of its offsets is used again.
 func (c *copyLog) forget(l *topicLog) {
-	if p := l.lastPos(); p.Offset > c.floor || p.Offset == c.floor && c.epochIndex(p.Epoch) > c.epochIndex(c.floorEpoch) {
-		c.floor, c.floorEpoch = p.Offset, p.Epoch
+	if p := l.lastPos(); p.Offset > c.floor || (p.Offset == c.floor && c.epochIndex(p.Epoch) > c.epochIndex(c.floorEpoch)) {
+		c.floor = p.Offset
+		c.floorEpoch = p.Epoch
 	}
 	c.dropSources(l, allSources)
 	l.reset(noEpochs, 0, &c.used)

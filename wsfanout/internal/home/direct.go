@@ -31,7 +31,8 @@ const (
 // offersDirect reports whether this node accepts the replica's acknowledgement of a publish. An
 // edge declines, because it must have the record before the caller of Publish can read from it.
 func (p *partition) offersDirect(topic string) bool {
-	n, replica := p.node, p.active.Replica
+	n := p.node
+	replica := p.active.Replica
 	if replica == n.cfg.ID {
 		return true // See acknowledgeDirectly.
 	}
@@ -57,7 +58,8 @@ func (p *partition) repeatDirect() {
 // edge on a third node would be two hops from the record when Publish returns, so the caller's next
 // step, such as a revocation, would get there first.
 func (p *partition) mayDelegate(topic string) bool {
-	n, l := p.node, p.leader
+	n := p.node
+	l := p.leader
 	if p.replica == "" || n.format < wire.V3 || l.needsConfirm || l.unacked.len() >= maxUnsure {
 		return false
 	}
@@ -68,7 +70,7 @@ func (p *partition) mayDelegate(topic string) bool {
 // acknowledgeDirectly acknowledges a record that this node has just accepted as the replica, if the
 // leader has asked for that and this node's edge does not need a LIVE. It reports whether it did.
 func (p *partition) acknowledgeDirectly(m *wire.Rep, delivered bool) bool {
-	if m.AckTo == "" || !delivered && len(p.edges) > 0 && p.shard.edges[m.Topic] != nil || !p.node.isMember(m.AckTo) {
+	if m.AckTo == "" || (!delivered && len(p.edges) > 0 && p.shard.edges[m.Topic] != nil) || !p.node.isMember(m.AckTo) {
 		return false
 	}
 	p.acknowledge(m.AckTo, m.Topic, m.Record.ID, m.Record.Position, 2)
@@ -107,7 +109,8 @@ func (c *copyLog) descend() {
 	if !c.parent.IsZero() {
 		c.ancestors = append(c.ancestors[max(0, len(c.ancestors)+1-maxAncestors):], c.parent)
 	}
-	c.parent, c.parentLength = c.term, c.length
+	c.parent = c.term
+	c.parentLength = c.length
 }
 
 // checkFormats updates n.format. A peer's format can become known after it has become a member.

@@ -131,8 +131,10 @@ func (e *edge) subscribe() {
 		return
 	}
 	p.shard.requests++
-	e.state, e.term, e.request, e.primary = subscribing, p.active.Term, p.shard.requests, 0
-	e.replays, e.replayLimit = nil, 1
+	e.state, e.term, e.request = subscribing, p.active.Term, p.shard.requests
+	e.primary = 0
+	e.replays = nil
+	e.replayLimit = 1
 	var cur Cursor
 	switch {
 	case e.started:
@@ -243,8 +245,13 @@ func (e *edge) serve() {
 		p.shard.requests++
 		e.replays = append(e.replays, replayRequest{p.shard.requests, next.cursor.Clone(), next.window})
 		p.send(e.term.Node, &wire.Sub{
-			Header: p.header(), Term: e.term, Request: p.shard.requests, Topic: e.topic, Cursor: next.cursor, ReplayOnly: true,
-			Window: next.window,
+			Header:     p.header(),
+			Term:       e.term,
+			Request:    p.shard.requests,
+			Topic:      e.topic,
+			Cursor:     next.cursor,
+			ReplayOnly: true,
+			Window:     next.window,
 		})
 	}
 }
@@ -305,7 +312,8 @@ func (e *edge) onReplay(m *wire.SubOK) {
 
 // extend prepends older records to the ring. records must run from start to the end of the ring.
 func (e *edge) extend(start Position, records []*Record) {
-	l, p := e.log, e.partition
+	l := e.log
+	p := e.partition
 	if start.Offset >= l.first || l.last() != start.Offset+uint64(len(records)) {
 		return
 	}

@@ -15,7 +15,8 @@ func (q *fifo[T]) push(x T) {
 	if len(q.items) == cap(q.items) && q.head > len(q.items)/2 {
 		n := copy(q.items, q.all())
 		clear(q.items[n:])
-		q.items, q.head = q.items[:n], 0
+		q.items = q.items[:n]
+		q.head = 0
 	}
 	q.items = append(q.items, x)
 }
@@ -25,18 +26,21 @@ func (q *fifo[T]) remove(i int) {
 	copy(all[1:i+1], all[:i])
 	clear(all[:1])
 	if q.head++; q.head == len(q.items) {
-		q.items, q.head = q.items[:0], 0
+		q.items = q.items[:0]
+		q.head = 0
 	}
 }
 
 func (q *fifo[T]) clear() {
 	clear(q.all())
-	q.items, q.head = q.items[:0], 0
+	q.items = q.items[:0]
+	q.head = 0
 }
 
 // shrink releases the capacity that a burst has left behind.
 func (q *fifo[T]) shrink() {
 	if cap(q.items) > 4*q.len() {
-		q.items, q.head = append([]T(nil), q.all()...), 0
+		q.items = append([]T(nil), q.all()...)
+		q.head = 0
 	}
 }

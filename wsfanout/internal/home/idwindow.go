@@ -125,7 +125,8 @@ func (w *idWindow) insert(value uint64) {
 // shift from the indexes of the others.
 func (w *idWindow) reindex(n, shift int) {
 	old := w.slots
-	w.slots, w.used = make([]uint64, n+n/2+4), 0
+	w.slots = make([]uint64, n+n/2+4)
+	w.used = 0
 	for _, value := range old {
 		if int(value&indexMask) > w.head {
 			w.insert(value - uint64(shift))
@@ -146,7 +147,8 @@ func (w *idWindow) compact() {
 		}
 	}
 	w.reindex(live, w.head)
-	w.ids.Data, w.head = slices.Clone(w.ids.Data[w.head:]), 0
+	w.ids.Data = slices.Clone(w.ids.Data[w.head:])
+	w.head = 0
 }
 
 func (w *idWindow) find(k windowID) (Position, bool) {

@@ -336,7 +336,8 @@ func (p *partition) onReturn(from string, m *wire.Return) {
 		return
 	}
 	at := map[string]uint64{}
-	tips, own := m.Tips, len(m.Tips)-m.Own
+	tips := m.Tips
+	own := len(m.Tips) - m.Own
 	if p.copy.extends(m.CopyTerm, m.Length) {
 		// The sender's copy is a prefix of this log, even if some of its topics are forgotten here.
 		tips = tips[:own]

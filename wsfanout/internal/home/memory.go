@@ -59,7 +59,8 @@ func (n *Node) usage() (u usage) {
 
 // limits returns the size and age up to which a topic keeps records.
 func (n *Node) limits(l *topicLog) (size int, age time.Duration) {
-	size, age = n.cfg.RingBytes, n.cfg.RingAge
+	size = n.cfg.RingBytes
+	age = n.cfg.RingAge
 	if l.keep.Bytes != 0 {
 		size = int(min(l.keep.Bytes, MaxRingBytes))
 	}
@@ -116,7 +117,8 @@ func (n *Node) trim() {
 
 // trim drops the partition's expired IDs, records and topics.
 func (p *partition) trim() {
-	n, c := p.node, p.copy
+	n := p.node
+	c := p.copy
 	p.publishes.shrink()
 	p.window.abandoned.shrink()
 	if p.leader != nil {
@@ -132,7 +134,8 @@ func (p *partition) trim() {
 	if p.nextExpiry > n.now && !p.oversized {
 		return
 	}
-	p.nextExpiry, p.oversized = n.now+min(n.cfg.RingAge, n.cfg.IdleAge), false
+	p.nextExpiry = n.now + min(n.cfg.RingAge, n.cfg.IdleAge)
+	p.oversized = false
 	p.eachRing(func(l *topicLog, u *usage) { p.nextExpiry = min(p.nextExpiry, p.trimRing(l, u)) })
 	if oldest := p.forgetIdle(n.now-n.cfg.IdleAge, false); oldest != never {
 		p.nextExpiry = min(p.nextExpiry, oldest+n.cfg.IdleAge)
@@ -156,13 +159,14 @@ func (p *partition) eachRing(fn func(*topicLog, *usage)) {
 // forgetIdle forgets the topics without subscribers that were last used before a time. Unless
 // evict is set, it keeps those whose retention is longer. It returns the oldest remaining time.
 func (p *partition) forgetIdle(before time.Duration, evict bool) time.Duration {
-	c, oldest := p.copy, never
-	if c == nil || p.role != leading && p.role != idle {
+	c := p.copy
+	oldest := never
+	if c == nil || (p.role != leading && p.role != idle) {
 		return oldest
 	}
 	c.topics.remove(func(l *topicLog) bool {
-		if l.lastUsed >= before && l.lastUsed >= oldest || l.uncommitted > 0 || l.count > 0 && l.keep.Millis != 0 && !evict ||
-			p.leader != nil && p.leader.edges[l.name] != nil {
+		if (l.lastUsed >= before && l.lastUsed >= oldest) || l.uncommitted > 0 || (l.count > 0 && l.keep.Millis != 0 && !evict) ||
+			(p.leader != nil && p.leader.edges[l.name] != nil) {
 			return false
 		}
 		if l.lastUsed >= before {
@@ -206,7 +210,7 @@ func (n *Node) evict() {
 		return
 	}
 	visits := 0
-	more := func() bool { return u.total() > n.cfg.NodeBytes || u.total() > target && visits < maxVisits }
+	more := func() bool { return u.total() > n.cfg.NodeBytes || (u.total() > target && visits < maxVisits) }
 	change := func(p *partition, fn func()) {
 		visits += len(p.edges)
 		if p.copy != nil {

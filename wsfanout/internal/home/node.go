@@ -308,7 +308,8 @@ func (n *Node) Take() Output {
 		o.Frames = append(o.Frames, s.out.Frames...)
 		o.Acks = append(o.Acks, s.out.Acks...)
 		o.Events = append(o.Events, s.out.Events...)
-		s.out, s.pool = Output{}, wire.Pool{}
+		s.out = Output{}
+		s.pool = wire.Pool{}
 	}
 	return o
 }

@@ -112,8 +112,15 @@ func (p *partition) sendPublish(i int) bool {
 
 	m := p.shard.pool.Pubs.New()
 	*m = wire.Pub{
-		Header: p.header(), Topic: pending.Topic, ID: pending.ID, Data: pending.Data, Keep: pending.Keep,
-		Seq: pending.seq, Oldest: pubs[0].seq, Generated: pending.Generated, Direct: p.offersDirect(pending.Topic),
+		Header:    p.header(),
+		Topic:     pending.Topic,
+		ID:        pending.ID,
+		Data:      pending.Data,
+		Keep:      pending.Keep,
+		Seq:       pending.seq,
+		Oldest:    pubs[0].seq,
+		Generated: pending.Generated,
+		Direct:    p.offersDirect(pending.Topic),
 	}
 	if m.Direct && p.active.Replica != p.node.cfg.ID {
 		pending.directUntil = p.shard.now + p.node.cfg.Retry/2

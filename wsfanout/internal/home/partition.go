@@ -119,7 +119,8 @@ func (p *partition) recordTerm(t wire.TermInfo) {
 	for i := range p.openTerms {
 		if o := &p.openTerms[i]; o.Term == t.Term {
 			if t.ReplicaKnown && !o.ReplicaKnown {
-				o.Replica, o.ReplicaKnown = t.Replica, true
+				o.Replica = t.Replica
+				o.ReplicaKnown = true
 			}
 			o.ReplicaLeft = o.ReplicaLeft || t.ReplicaLeft
 			return
@@ -144,14 +145,18 @@ func (p *partition) highestTerm() wire.TermInfo {
 // stepDown abandons this node's own term. It drops the waiting publishes and subscriptions without
 // a response, because their senders repeat them at the next ACTIVE (R8).
 func (p *partition) stepDown() {
-	p.role, p.proposal, p.leader = idle, nil, nil
-	p.term, p.replica = Term{}, ""
+	p.role = idle
+	p.proposal = nil
+	p.leader = nil
+	p.term = Term{}
+	p.replica = ""
 	p.releaseInstall()
 	p.maybeEndMove()
 }
 
 func (p *partition) setCopy(c *copyLog) {
-	p.copy, p.nextExpiry = c, 0
+	p.copy = c
+	p.nextExpiry = 0
 	p.shard.grown += c.snapshotSize(p.node.cfg.HotBytes)
 }
 

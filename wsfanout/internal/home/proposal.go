@@ -93,7 +93,8 @@ func (q *proposal) addTerms(terms []wire.TermInfo) {
 			continue
 		}
 		if o := &q.terms[i]; t.ReplicaKnown && !o.ReplicaKnown {
-			o.Replica, o.ReplicaKnown = t.Replica, true
+			o.Replica = t.Replica
+			o.ReplicaKnown = true
 		}
 		q.terms[i].ReplicaLeft = q.terms[i].ReplicaLeft || t.ReplicaLeft
 	}
@@ -102,14 +103,16 @@ func (q *proposal) addTerms(terms []wire.TermInfo) {
 // collectPromises sends PREPARE to each required process that has not been asked yet, and goes on
 // to install once all of them have responded or ended (R4).
 func (p *partition) collectPromises() {
-	n, prop := p.node, p.proposal
+	n := p.node
+	prop := p.proposal
 	required := n.members
 	if beyond := n.foreignMembers(prop); len(beyond) > 0 {
 		required = slices.Concat(n.members, beyond)
 		slices.Sort(required)
 		required = slices.Compact(required)
 	}
-	complete, answered := true, 0
+	complete := true
+	answered := 0
 	for _, id := range required {
 		if id != n.cfg.ID && n.isGone(id) {
 			continue
@@ -142,7 +145,8 @@ func (n *Node) foreignMembers(prop *proposal) []string {
 	var all []string
 	for id, a := range prop.responses {
 		if a.viewVersion != n.viewVersion {
-			a.viewVersion, a.foreign = n.viewVersion, nil
+			a.viewVersion = n.viewVersion
+			a.foreign = nil
 			for _, x := range a.view {
 				if !n.isMember(x) {
 					a.foreign = append(a.foreign, x)
@@ -165,7 +169,12 @@ func (p *partition) onPrepare(from string, m *wire.Prepare) {
 	}
 	p.stepDown()
 	resp := &wire.Promise{
-		Header: p.header(), Term: m.Term, Open: slices.Clone(p.openTerms), Active: p.active.Term, Replica: p.active.Replica, View: n.viewFor(from),
+		Header:  p.header(),
+		Term:    m.Term,
+		Open:    slices.Clone(p.openTerms),
+		Active:  p.active.Term,
+		Replica: p.active.Replica,
+		View:    n.viewFor(from),
 	}
 	p.recordTerm(wire.TermInfo{Term: m.Term, Replica: m.Replica, ReplicaKnown: true})
 	if p.copy != nil {
@@ -223,7 +232,8 @@ func (p *partition) onViewUpdate(from string, m *wire.ViewUpdate) {
 		return
 	}
 	if a := p.proposal.responses[from]; a != nil {
-		a.view, a.viewVersion = m.View, 0
+		a.view = m.View
+		a.viewVersion = 0
 		p.collectPromises()
 	}
 }

@@ -15,11 +15,13 @@ func rank(part int, nodes []string, hashes []uint64, self string) (first, second
 	var best, other uint64
 	for i, id := range nodes {
 		s := mix(hashes[i] ^ key)
-		if first == "" || s > best || s == best && id > first {
-			first, best = id, s
+		if first == "" || s > best || (s == best && id > first) {
+			first = id
+			best = s
 		}
-		if id != self && (second == "" || s > other || s == other && id > second) {
-			second, other = id, s
+		if id != self && (second == "" || s > other || (s == other && id > second)) {
+			second = id
+			other = s
 		}
 	}
 	return first, second

@@ -89,7 +89,8 @@ func (l *topicLog) neverWritten() bool { return l.epochs.last.IsZero() }
 
 // at returns the position of an offset between first and last.
 func (l *topicLog) at(offset uint64) Position {
-	ends, epoch := l.epochs.ends, l.epochs.last
+	ends := l.epochs.ends
+	epoch := l.epochs.last
 	for i := len(ends) - 1; i >= 0 && offset <= ends[i].Offset; i-- {
 		epoch = ends[i].Epoch
 	}
@@ -171,14 +172,15 @@ func (l *topicLog) window(offset uint64, w wire.Window, now time.Duration) []*Re
 		end = min(end, w.Before-1)
 	}
 	for n := uint64(w.Limit) + 1; ; n *= 2 {
-		after, to := offset, end
+		after := offset
+		to := end
 		if w.Limit > 0 && end > offset+n && w.Newest {
 			after = end - n
 		} else if w.Limit > 0 && end > offset+n {
 			to = offset + n
 		}
 		records := l.after(after, to, now)
-		if first, last := w.Select(records); last-first < len(records) || after == offset && to == end {
+		if first, last := w.Select(records); last-first < len(records) || (after == offset && to == end) {
 			return records[first:last]
 		}
 	}
@@ -201,7 +203,8 @@ func (l *topicLog) before(end uint64, size int) uint64 {
 		}
 		for {
 			n, _ := recordInfo(c.data)
-			c.data, c.count = c.data[n:], c.count-1
+			c.data = c.data[n:]
+			c.count = c.count - 1
 			if c.bytes() < size {
 				return offset
 			}
@@ -215,7 +218,8 @@ func (l *topicLog) before(end uint64, size int) uint64 {
 func (c chunk) prefix(n uint64) chunk {
 	end := len(c.data)
 	if n < uint64(c.count) {
-		end, c.count = 0, uint32(n)
+		end = 0
+		c.count = uint32(n)
 		for range n {
 			size, _ := recordInfo(c.data[end:])
 			end += size
@@ -312,7 +316,11 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 func (l *topicLog) reset(e *epochs, offset uint64, u *usage) {
 	u[forRecords] -= l.allocated()
 	l.setEpochs(e, u)
-	l.chunks, l.first, l.count, l.uncommitted, l.bytes = nil, offset, 0, 0, 0
+	l.chunks = nil
+	l.first = offset
+	l.count = 0
+	l.uncommitted = 0
+	l.bytes = 0
 }
 
 // prepend puts records before the ring. They follow base and end where the ring begins.

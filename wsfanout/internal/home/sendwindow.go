@@ -45,7 +45,8 @@ type route struct {
 
 // chooseRoute joins the route of the active term. The partition must have nothing in flight.
 func (p *partition) chooseRoute() {
-	leader, replica := p.active.Term.Node, p.active.Replica
+	leader := p.active.Term.Node
+	replica := p.active.Replica
 	nodes := [2]string{min(leader, replica), max(leader, replica)}
 	for i := range p.node.partitions {
 		if r := p.node.partitions[i].window.route; r != nil && r.nodes == nodes {

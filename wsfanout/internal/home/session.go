@@ -56,7 +56,7 @@ func (s *session) find(m *wire.Pub) (Position, bool) {
 	}
 	entries := s.entries.all()
 	for i := range entries {
-		if e := &entries[i]; e.seq == m.Seq || m.Seq == 0 && string(e.id[:e.size]) == m.ID && e.topic == m.Topic {
+		if e := &entries[i]; e.seq == m.Seq || (m.Seq == 0 && string(e.id[:e.size]) == m.ID && e.topic == m.Topic) {
 			return e.at, true
 		}
 	}

@@ -110,7 +110,8 @@ func (s *Shard) send(to string, bulk bool, m Message) {
 		// Acknowledgements are cumulative.
 		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term &&
 			b.Acked == a.Acked {
-			b.Offset, b.Delivered = a.Offset, a.Delivered
+			b.Offset = a.Offset
+			b.Delivered = a.Delivered
 			return
 		}
 	}

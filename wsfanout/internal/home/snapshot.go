@@ -23,15 +23,27 @@ func (c *copyLog) snapshotSize(hot int) int {
 // record and about Config.HotBytes of the newest committed ones, but none up to the positions in
 // known, which the peer has. The peer fetches the rest later.
 func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
-	c, cfg, now := p.copy, &p.node.cfg, p.node.now
-	hot, left := cfg.HotBytes, cfg.HotBytes
+	c := p.copy
+	cfg := &p.node.cfg
+	now := p.node.now
+	hot := cfg.HotBytes
+	left := cfg.HotBytes
 	if cfg.Format(to) == wire.V1 {
 		// Such a peer fetches one topic at a time, so it gets more, and a record of every topic.
-		hot, left = 8*hot, math.MaxInt
+		hot = 8 * hot
+		left = math.MaxInt
 	}
 	w := &wire.Copy{
-		Term: c.term, Length: c.length, Token: c.token, Lineage: slices.Clone(c.lineage), Floor: c.floor, FloorEpoch: c.floorEpoch,
-		Parent: c.parent, ParentLength: c.parentLength, Ancestors: slices.Clone(c.ancestors), IDs: c.ids.snapshot(now),
+		Term:         c.term,
+		Length:       c.length,
+		Token:        c.token,
+		Lineage:      slices.Clone(c.lineage),
+		Floor:        c.floor,
+		FloorEpoch:   c.floorEpoch,
+		Parent:       c.parent,
+		ParentLength: c.parentLength,
+		Ancestors:    slices.Clone(c.ancestors),
+		IDs:          c.ids.snapshot(now),
 	}
 	for _, s := range c.sessions {
 		w.Sessions = append(w.Sessions, s.snapshot(now))
@@ -47,17 +59,28 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 	)
 	topics.Grow(len(c.topics.all)*topicSnapshotSize + min(hot, total))
 	for _, l := range c.topics.all {
-		from, tail := l.first, false
+		from := l.first
+		tail := false
 		if p, ok := known[l.name]; ok && !l.neverWritten() && l.holds(p) {
-			from, tail = p.Offset, true
+			from = p.Offset
+			tail = true
 		}
 		if total > hot {
 			newest := max(from, min(l.committed(), l.before(l.last(), min(left, int(l.bytes)/(total/hot+1)))))
 			from, tail = newest, tail && newest == from
 		}
 		t = wire.Topic{
-			Name: l.name, Start: l.startPos(), FloorEpoch: l.epochs.floor, Base: l.at(from), Tail: tail, Older: from > l.first && !tail || l.sources != 0,
-			Marks: l.marks(t.Marks[:0]), Records: t.Records[:0], Committed: l.committed(), Keep: l.keep, Idle: now - l.lastUsed,
+			Name:       l.name,
+			Start:      l.startPos(),
+			FloorEpoch: l.epochs.floor,
+			Base:       l.at(from),
+			Tail:       tail,
+			Older:      (from > l.first && !tail) || l.sources != 0,
+			Marks:      l.marks(t.Marks[:0]),
+			Records:    t.Records[:0],
+			Committed:  l.committed(),
+			Keep:       l.keep,
+			Idle:       now - l.lastUsed,
 		}
 		records.Reset()
 		l.each(from, l.last(), func(r Record, arrived time.Duration) {
@@ -91,8 +114,16 @@ func lastPositions(w *wire.Copy) map[string]Position {
 // records, the sender becomes a backfill source.
 func restore(w *wire.Copy, mine *copyLog, from string, now time.Duration) *copyLog {
 	c := &copyLog{
-		term: w.Term, length: w.Length, token: w.Token, lineage: slices.Clone(w.Lineage), floor: w.Floor, floorEpoch: w.FloorEpoch,
-		parent: w.Parent, parentLength: w.ParentLength, ancestors: slices.Clone(w.Ancestors), ids: restoreWindow(w.IDs, now),
+		term:         w.Term,
+		length:       w.Length,
+		token:        w.Token,
+		lineage:      slices.Clone(w.Lineage),
+		floor:        w.Floor,
+		floorEpoch:   w.FloorEpoch,
+		parent:       w.Parent,
+		parentLength: w.ParentLength,
+		ancestors:    slices.Clone(w.Ancestors),
+		ids:          restoreWindow(w.IDs, now),
 	}
 	for _, s := range w.Sessions {
 		c.sessions = append(c.sessions, restoreSession(s, now))

@@ -46,7 +46,7 @@ func (n *Node) Stats() Stats {
 		case preparing, installing:
 			s.Preparing++
 		}
-		if p.copy.incomplete() || p.role == leading && !p.fullyReplicated() {
+		if p.copy.incomplete() || (p.role == leading && !p.fullyReplicated()) {
 			s.Backfilling++
 		}
 		if a := p.active; a.Term.IsZero() || !n.isMember(a.Term.Node) {

@@ -99,7 +99,8 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	case empty:
 		resp.Answer, resp.Start = wire.Fresh, c.position(l, l.committed())
 	case v == present:
-		resp.Answer, resp.Start = wire.Resumed, at
+		resp.Answer = wire.Resumed
+		resp.Start = at
 	default:
 		resp.Answer, resp.Reason, resp.Start = wire.GapAnswer, ReasonEpoch, c.gapStart(l, &m.Cursor)
 		if v == trimmed {

@@ -58,7 +58,8 @@ func (p *partition) install() {
 			}
 		}
 	}
-	c.term, c.length = p.term, 0
+	c.term = p.term
+	c.length = 0
 	p.role = installing
 	if p.replica == "" {
 		p.activate()
@@ -102,7 +103,9 @@ func (p *partition) onInstall(from string, m *wire.Install) {
 	p.stepDown()
 	p.recordTerm(wire.TermInfo{Term: m.Term, Replica: n.cfg.ID, ReplicaKnown: true})
 	c := restore(m.Copy, p.copy, from, n.now)
-	c.term, c.length, c.token = m.Term, 0, false
+	c.term = m.Term
+	c.length = 0
+	c.token = false
 	p.replaceCopy(c)
 	c.commitAll()
 	p.send(from, &wire.Installed{Header: p.header(), Term: m.Term, Complete: !c.incomplete()})
@@ -126,9 +129,11 @@ func (p *partition) onInstalled(from string, m *wire.Installed) {
 func (p *partition) activate() {
 	n := p.node
 	responders := slices.Sorted(maps.Keys(p.proposal.responses))
-	p.role, p.proposal = leading, nil
+	p.role = leading
+	p.proposal = nil
 	p.leader = newLeaderState()
-	p.orphans, p.pendingReturn = nil, nil
+	p.orphans = nil
+	p.pendingReturn = nil
 	p.copy.commitAll()
 	p.releaseInstall()
 	p.shard.stats.Terms++
@@ -194,7 +199,8 @@ func (p *partition) sendReturn() {
 		m.Tips = withTips(m.Tips, p.copy.unsureTips())
 		m.Unsure, m.Delegated = len(m.Tips)-len(r.tips), p.copy.delegated
 		m.Tips = withTips(m.Tips, p.copy.tips())
-		m.Own, m.CopyTerm, m.Length = len(m.Tips)-len(r.tips)-m.Unsure, p.copy.term, p.copy.length
+		m.Own, m.CopyTerm = len(m.Tips)-len(r.tips)-m.Unsure, p.copy.term
+		m.Length = p.copy.length
 	}
 	p.pendingReturn = r
 	p.send(p.active.Term.Node, m)

@@ -36,7 +36,8 @@ type view struct {
 }
 
 func (v *view) init() {
-	v.contacts, v.introducedBy = map[string]time.Duration{}, map[string]string{}
+	v.contacts = map[string]time.Duration{}
+	v.introducedBy = map[string]string{}
 	v.everSeen = map[string]bool{}
 	v.fateOf = func(string) Fate { return Unknown }
 }
@@ -88,7 +89,8 @@ func (n *Node) setView(v View) {
 	n.zoneOf = v.Zone
 	settles := v.Settled && !n.settled
 	if settles {
-		n.settled, n.aloneSince = true, n.now
+		n.settled = true
+		n.aloneSince = n.now
 	}
 	alive := slices.Clone(v.Alive)
 	if !slices.Contains(alive, n.cfg.ID) {
@@ -218,7 +220,9 @@ func (n *Node) updateMembers() {
 	if len(members) == 1 && len(n.members) != 1 {
 		n.aloneSince = n.now
 	}
-	n.members, n.eligible, n.replicaCandidates = members, eligible, replicas
+	n.members = members
+	n.eligible = eligible
+	n.replicaCandidates = replicas
 	if !same {
 		n.viewVersion++
 	}
@@ -232,7 +236,8 @@ func (n *Node) updateMembers() {
 		}
 		return
 	}
-	hashes, replicaHashes := hashAll(eligible), hashAll(replicas)
+	hashes := hashAll(eligible)
+	replicaHashes := hashAll(replicas)
 	for i := range n.partitions {
 		p := &n.partitions[i]
 		p.first, _ = rank(p.id, eligible, hashes, n.cfg.ID)

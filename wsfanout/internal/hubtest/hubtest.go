@@ -53,7 +53,8 @@ func launch(t testing.TB, cfg wsfanout.Config) *Server {
 		t.Fatal(err)
 	}
 	stretch.Timeouts(hub)
-	front, done := nettest.NewServer(t, hub), make(chan struct{})
+	front := nettest.NewServer(t, hub)
+	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		defer close(done)

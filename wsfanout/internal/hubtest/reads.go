@@ -25,7 +25,8 @@ func ReadCosts(t *testing.T, start func() *wsfanouttest.Server, sent func() int,
 		t.Run(fmt.Sprint("resume ", missed), func(t *testing.T) {
 			s, before := start(), sent()
 			l := wsfanouttest.ListenWith(t, client.Config{
-				URLs: []string{s.URL + "?user=ann"}, Cursors: map[string]string{"room": at[total-1-missed].Position.Cursor()},
+				URLs:    []string{s.URL + "?user=ann"},
+				Cursors: map[string]string{"room": at[total-1-missed].Position.Cursor()},
 			})
 			require.EqualValues(t, total, l.Wait(t, missed)[missed-1].Offset)
 			require.Empty(t, l.Gaps())

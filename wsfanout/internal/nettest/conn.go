@@ -43,7 +43,8 @@ func (e *end) err() error {
 }
 
 func newPair(a, b net.Addr) (*Conn, *Conn) {
-	ab, ba := &stream{size: 256 << 10}, &stream{size: 256 << 10}
+	ab := &stream{size: 256 << 10}
+	ba := &stream{size: 256 << 10}
 	ab.changed.L, ba.changed.L = &ab.mu, &ba.mu
 	return &Conn{a, b, ba, ab}, &Conn{b, a, ab, ba}
 }

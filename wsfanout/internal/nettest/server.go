@@ -46,7 +46,9 @@ func NewServer(t testing.TB, h http.Handler) *httptest.Server {
 // The transport of its Client method must be given Dial.
 func NewUnstartedServer(t testing.TB, h http.Handler) *httptest.Server {
 	l := &listener{
-		addr: newAddr(), conns: make(chan net.Conn), closed: make(chan struct{}),
+		addr:      newAddr(),
+		conns:     make(chan net.Conn),
+		closed:    make(chan struct{}),
 		transport: &http.Transport{DialContext: Dial},
 	}
 	listeners.Store(l.addr.String(), l)

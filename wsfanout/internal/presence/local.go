@@ -108,7 +108,8 @@ func (t *Tracker) expire(now time.Time) {
 func (t *Tracker) report(now time.Time, l *localTopic, u Users) {
 	term := t.leader(u.Topic)
 	if term.Node == "" || t.self == "" {
-		l.reported, t.rescan = cursor.Term{}, true // Tick tries again
+		l.reported = cursor.Term{}
+		t.rescan = true // Tick tries again
 		return
 	}
 	if term != l.reported {
@@ -143,7 +144,8 @@ func (t *Tracker) applyRoster(now time.Time, u *Users) {
 		t.out.Changes = append(t.out.Changes, Users{Topic: u.Topic, Count: u.Count})
 		return
 	case !u.All && !named: // there is no list to change; a full report makes the leader send one
-		l.known, l.reported = nil, cursor.Term{}
+		l.known = nil
+		l.reported = cursor.Term{}
 		t.report(now, l, Users{Topic: u.Topic})
 		return
 	case named && (!u.All || u.Early):
@@ -157,7 +159,8 @@ func (t *Tracker) applyRoster(now time.Time, u *Users) {
 	if named {
 		change.Join, change.Leave = users.without(old.users), old.users.without(users)
 	} else {
-		change.Join, change.All = users.sorted(), true
+		change.Join = users.sorted()
+		change.All = true
 	}
 	if change.All || len(change.Join)+len(change.Leave) > 0 {
 		t.out.Changes = append(t.out.Changes, change)

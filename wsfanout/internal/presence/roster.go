@@ -29,7 +29,9 @@ type roster struct {
 // renew begins a term. Another node may have led in between, so all nodes must report again.
 func (t *Tracker) renew(now time.Time, r *roster, term cursor.Term) {
 	if r.term != term {
-		r.term, r.since, r.complete = term, now, false
+		r.term = term
+		r.since = now
+		r.complete = false
 		r.stale = setOf(slices.Collect(maps.Keys(r.nodes)))
 		t.touch(r)
 	}
@@ -52,8 +54,14 @@ func (t *Tracker) applyReport(now time.Time, from string, u *Users) {
 			return
 		}
 		r = &roster{
-			topic: u.Topic, announce: u.Announce, nodes: map[string]set{}, count: map[string]int{},
-			missing: map[string]time.Time{}, join: set{}, leave: set{}, needAll: set{},
+			topic:    u.Topic,
+			announce: u.Announce,
+			nodes:    map[string]set{},
+			count:    map[string]int{},
+			missing:  map[string]time.Time{},
+			join:     set{},
+			leave:    set{},
+			needAll:  set{},
 		}
 		t.rosters[u.Topic] = r
 		t.samples.add(u.Topic)
@@ -193,11 +201,15 @@ func (t *Tracker) announce(now time.Time, r *roster) {
 		}
 	}
 	large := len(r.count) > t.maxNames
-	if len(r.needAll) == 0 && (!r.changed || large && now.Sub(r.announcedAt) < countInterval) {
+	if len(r.needAll) == 0 && (!r.changed || (large && now.Sub(r.announcedAt) < countInterval)) {
 		return
 	}
 	needAll, join, leave := r.needAll, r.join.sorted(), r.leave.sorted()
-	r.needAll, r.join, r.leave, r.changed, r.announcedAt = set{}, set{}, set{}, false, now
+	r.needAll = set{}
+	r.join = set{}
+	r.leave = set{}
+	r.changed = false
+	r.announcedAt = now
 	for node := range r.nodes {
 		u := Users{Topic: r.topic, Count: len(r.count), CountOnly: large, Early: !r.complete}
 		switch {
@@ -208,7 +220,8 @@ func (t *Tracker) announce(now time.Time, r *roster) {
 		case len(join)+len(leave) == 0:
 			continue
 		default:
-			u.Join, u.Leave = join, leave
+			u.Join = join
+			u.Leave = leave
 		}
 		if node == t.self {
 			t.applyRoster(now, &u)

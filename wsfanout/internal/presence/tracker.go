@@ -90,8 +90,12 @@ type Tracker struct {
 // The leader function returns the term of a topic's leader, or zero if it has none.
 func New(maxNames int, leader func(topic string) cursor.Term) *Tracker {
 	return &Tracker{
-		Delay: 5 * time.Second, maxNames: maxNames, leader: leader,
-		local: map[string]*localTopic{}, rosters: map[string]*roster{}, samples: samples{},
+		Delay:    5 * time.Second,
+		maxNames: maxNames,
+		leader:   leader,
+		local:    map[string]*localTopic{},
+		rosters:  map[string]*roster{},
+		samples:  samples{},
 	}
 }
 
@@ -134,7 +138,9 @@ func (t *Tracker) Resync(now time.Time, node string) {
 func (t *Tracker) Repair(now time.Time) { t.repairAt = now.Add(t.Delay) }
 
 func (t *Tracker) repair(now time.Time) {
-	t.repairAt, t.scanUntil, t.rescan = time.Time{}, now.Add(t.Delay), true
+	t.repairAt = time.Time{}
+	t.scanUntil = now.Add(t.Delay)
+	t.rescan = true
 	for _, l := range t.local {
 		l.reported = cursor.Term{}
 	}
@@ -159,7 +165,8 @@ func (t *Tracker) Receive(now time.Time, from string, m *Message) {
 		}
 	}
 	if m.Resend {
-		t.scanUntil, t.rescan = now.Add(t.Delay), true
+		t.scanUntil = now.Add(t.Delay)
+		t.rescan = true
 		for _, l := range t.local {
 			if l.reported.Node == from {
 				l.reported = cursor.Term{}

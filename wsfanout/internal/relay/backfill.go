@@ -35,7 +35,8 @@ type backfill struct {
 
 // needsBackfill reports whether the broker may have records for a client that the ring lacks.
 func (t *topic) needsBackfill(c *client) bool {
-	b, pos := &t.older, c.cursor.Pos
+	b := &t.older
+	pos := c.cursor.Pos
 	// The ring may hold only the last record, so the size of the log is estimated.
 	size := uint64(t.bytes/max(1, len(t.records))) * (t.last().Offset - b.discarded)
 	if b.tries >= maxBackfillTries && size > uint64(t.shard.cfg.RingBytes/2) {
@@ -72,7 +73,8 @@ func (t *topic) backfill(from uint64) {
 		b.tries, b.nextTry = b.tries+1, t.shard.now+backfillTryInterval
 	}
 	t.startRead(t.readFrom(from, 0), func(l *Log) {
-		b.tries, b.nextTry = 0, 0
+		b.tries = 0
+		b.nextTry = 0
 		if l.ID == t.storeID {
 			discarded := b.discarded
 			b.serving = true
@@ -112,10 +114,12 @@ func (t *topic) prepend(entries []Entry) {
 		if err != nil || r.Offset == 0 {
 			continue
 		}
-		if oldest = r.Position; oldest == t.base || anyEpoch && oldest.Offset == t.base.Offset {
+		if oldest = r.Position; oldest == t.base || (anyEpoch && oldest.Offset == t.base.Offset) {
 			older = append(older, r)
-			t.base, anyEpoch = home.Position{Epoch: r.Epoch, Offset: r.Offset - 1}, r.Kind == wire.Gap
-			t.floor, t.firstNumber = floor, e.Number
+			t.base = home.Position{Epoch: r.Epoch, Offset: r.Offset - 1}
+			anyEpoch = r.Kind == wire.Gap
+			t.floor = floor
+			t.firstNumber = e.Number
 		}
 	}
 	t.older.discarded = t.base.Offset
@@ -135,7 +139,8 @@ func (t *topic) endBackfill() {
 	if s := t.shard; t.older.serving {
 		free := t.freeBytes()
 		keep := min(t.bytes, free/2)
-		t.older.serving, t.older.room = false, keep
+		t.older.serving = false
+		t.older.room = keep
 		t.trim(func() bool { return t.bytes > max(keep, min(free, s.cfg.RingBytes)) })
 	}
 }

@@ -46,7 +46,8 @@ func (t *topic) openFeed() {
 // sees the entries of other hubs. Until a client attaches, the ring keeps only the newest record.
 func (t *topic) followForWriter() {
 	if t.feed == feedClosed && len(t.clients) == 0 {
-		t.closeAt, t.writerOnly = t.shard.now+t.shard.cfg.Linger, true
+		t.closeAt = t.shard.now + t.shard.cfg.Linger
+		t.writerOnly = true
 		t.openFeed()
 	}
 }
@@ -70,7 +71,8 @@ func (t *topic) read() {
 	span := new(hint.Span)
 	if len(t.waiting) > 0 {
 		if c := &t.clients[t.waiting[0]].cursor; !c.IsZero() {
-			span.From, span.Count = c.Pos.Offset+1, maxFirstRead
+			span.From = c.Pos.Offset + 1
+			span.Count = maxFirstRead
 		}
 	}
 	t.startRead(Request{Kind: Tail, Topic: t.name, Span: span}, func(l *Log) {
@@ -88,9 +90,11 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 	if t.reading || t.feed != feedOpen {
 		return
 	}
-	t.reading, t.retryAt = true, 0
+	t.reading = true
+	t.retryAt = 0
 	if t.shard.cfg.Sequenced { // The read covers the live entries so far, which may be of a lost log.
-		t.highestNumber, t.buffered = 0, nil
+		t.highestNumber = 0
+		t.buffered = nil
 	}
 	t.readsStarted++
 	t.shard.stats.Requests++
@@ -137,7 +141,8 @@ func (t *topic) applyLog(l *Log) {
 		if t.shard.cfg.Sequenced {
 			after = max(2, min(t.lastNumber+1, l.Newest)) - 2
 		}
-		t.lastNumber, t.highestNumber, t.storeID, t.storeReplaced = after, 0, l.ID, true
+		t.lastNumber, t.highestNumber, t.storeID = after, 0, l.ID
+		t.storeReplaced = true
 		t.read()
 		return
 	}
@@ -158,7 +163,8 @@ func (t *topic) applyLog(l *Log) {
 			recs = nil // the broker has discarded the records in between
 		}
 		if len(recs) == 0 {
-			floor, firstNumber = f, e.Number
+			floor = f
+			firstNumber = e.Number
 		}
 		recs = append(recs, r)
 	}
@@ -172,7 +178,8 @@ func (t *topic) applyLog(l *Log) {
 	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.last().Offset > 0:
 		return
 	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.base.Epoch.N+1 >= l.Oldest:
-		t.base.Epoch.N, t.floor = l.Newest, l.Oldest // the topic is still empty
+		t.base.Epoch.N = l.Newest
+		t.floor = l.Oldest // the topic is still empty
 		return
 	case t.loaded && !t.storeReplaced && len(recs) > 0 && t.acceptNext(recs[0], floor, firstNumber):
 		t.append(recs)
@@ -182,10 +189,14 @@ func (t *topic) applyLog(l *Log) {
 	from := t.last()
 	first := !t.loaded
 	t.reset()
-	t.loaded, t.storeReplaced, t.storeID, t.muted = true, false, l.ID, nil
-	t.base, t.floor = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}, l.Oldest
+	t.loaded, t.storeReplaced, t.storeID = true, false, l.ID
+	t.muted = nil
+	t.base = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
+	t.floor = l.Oldest
 	if len(recs) > 0 {
-		t.base, t.floor, t.firstNumber = home.Position{Epoch: recs[0].Epoch, Offset: recs[0].Offset - 1}, floor, firstNumber
+		t.base = home.Position{Epoch: recs[0].Epoch, Offset: recs[0].Offset - 1}
+		t.floor = floor
+		t.firstNumber = firstNumber
 	}
 	start := t.base
 	t.older.discarded = start.Offset
@@ -217,7 +228,8 @@ func (t *topic) acceptNext(r *home.Record, floor, number uint64) bool {
 	if r.Offset != 1 || r.Epoch.Node != t.storeID || t.base.Epoch.N+1 < floor || number <= t.base.Epoch.N {
 		return false
 	}
-	t.floor, t.firstNumber = floor, number
+	t.floor = floor
+	t.firstNumber = number
 	return true
 }
 

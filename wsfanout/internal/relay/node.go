@@ -149,12 +149,19 @@ type Node struct {
 func New(cfg Config) *Node {
 	cfg.setDefaults()
 	n := &Node{
-		cfg: cfg, shards: make([]Shard, cfg.Shards), members: map[string]uint64{}, joins: map[string]uint64{},
+		cfg:     cfg,
+		shards:  make([]Shard, cfg.Shards),
+		members: map[string]uint64{},
+		joins:   map[string]uint64{},
 	}
 	for i := range n.shards {
 		n.shards[i] = Shard{
-			node: n, cfg: &n.cfg, index: i, lastHandle: home.Handle(i),
-			topics: map[string]*topic{}, byHandle: map[home.Handle]*publish{},
+			node:       n,
+			cfg:        &n.cfg,
+			index:      i,
+			lastHandle: home.Handle(i),
+			topics:     map[string]*topic{},
+			byHandle:   map[home.Handle]*publish{},
 		}
 	}
 	return n
@@ -214,7 +221,8 @@ func (n *Node) SetView(_ time.Duration, v home.View) {
 		}
 	}
 	if !maps.Equal(n.members, members) {
-		n.members, n.leaders = members, map[string]home.Term{}
+		n.members = members
+		n.leaders = map[string]home.Term{}
 	}
 }
 
@@ -231,8 +239,9 @@ func (n *Node) LeaderTerm(topic string) home.Term {
 		h.Write([]byte(id))
 		h.Write([]byte{0})
 		h.Write([]byte(topic))
-		if w := h.Sum64(); best.Node == "" || w > bestWeight || w == bestWeight && id > best.Node {
-			best, bestWeight = home.Term{N: times, Node: id}, w
+		if w := h.Sum64(); best.Node == "" || w > bestWeight || (w == bestWeight && id > best.Node) {
+			best = home.Term{N: times, Node: id}
+			bestWeight = w
 		}
 	}
 	// After a change, presence asks for all its topics repeatedly, while delivery waits.

@@ -13,19 +13,21 @@ var Oldest = home.Position{Epoch: home.Term{Node: "-"}}
 // messages, the client waits for a backfill instead.
 func (t *topic) readPage(id home.ClientID, c *client) bool {
 	w, pos, end := c.window, c.cursor.Pos, t.last().Offset
-	if !t.spans || w == (wire.Window{}) || w.Newest && pos != Oldest && w.Before == 0 {
+	if !t.spans || w == (wire.Window{}) || (w.Newest && pos != Oldest && w.Before == 0) {
 		return false
 	}
 	if w.Before != 0 {
 		end = min(end, w.Before-1)
 	}
-	from, count := pos.Offset+1, max(1, end-min(end, pos.Offset))
+	from := pos.Offset + 1
+	count := max(1, end-min(end, pos.Offset))
 	switch limit := uint64(w.Limit); {
 	case limit == 0 || limit >= count:
 	case !w.Newest:
 		count = limit
 	case pos == Oldest:
-		from, count = end-limit+1, limit
+		from = end - limit + 1
+		count = limit
 	}
 	t.shard.stats.Requests++
 	t.shard.request(t.readFrom(from, count), func(r *Result) {
@@ -33,7 +35,7 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 			return
 		}
 		recs := t.decodePage(r)
-		if len(recs) == 0 || pos != Oldest && recs[0].Epoch != pos.Epoch ||
+		if len(recs) == 0 || (pos != Oldest && recs[0].Epoch != pos.Epoch) ||
 			recs[0].Offset < from || recs[0].Offset > max(from, t.base.Offset) {
 			c.window, t.waiting = wire.Window{}, append(t.waiting, id)
 			t.serve()
@@ -41,7 +43,9 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 		}
 		a := &home.Answer{Client: id, Topic: t.name, Kind: home.Resumed, Start: recs[0].Position, Records: recs}
 		if a.Start.Offset--; a.Start != pos {
-			a.Kind, a.From, a.Reason = home.Gapped, pos, home.ReasonRing
+			a.Kind = home.Gapped
+			a.From = pos
+			a.Reason = home.ReasonRing
 		}
 		t.shard.out.Events = append(t.shard.out.Events, a)
 	})
@@ -57,7 +61,7 @@ func (t *topic) decodePage(r *Result) (recs []*home.Record) {
 	for i, e := range r.Log.Entries {
 		rec, _, err := t.decode(e)
 		room -= len(e.Data)
-		if err != nil || room < 0 || rec.Kind != wire.Data || i > 0 && !follows(recs[i-1].Position, rec) {
+		if err != nil || room < 0 || rec.Kind != wire.Data || (i > 0 && !follows(recs[i-1].Position, rec)) {
 			return nil
 		}
 		recs = append(recs, rec)

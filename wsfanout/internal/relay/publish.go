@@ -111,7 +111,9 @@ func (w *writer) finishHead(s *Shard, a home.Ack) {
 		return
 	}
 	delete(s.byHandle, b.handle)
-	a.Handle, a.Topic, a.ID = b.handle, b.Topic, b.ID
+	a.Handle = b.handle
+	a.Topic = b.Topic
+	a.ID = b.ID
 	s.out.Acks = append(s.out.Acks, a)
 }
 
@@ -140,7 +142,8 @@ func (w *writer) advance(t *topic) {
 	if w.tailNumber == 0 && s.now-w.tailReadAt > s.cfg.Retry {
 		w.tailKnown = false // a log may have begun and been discarded since
 	}
-	w.inFlight, w.lastRequest, w.batchTarget = true, s.now, 0
+	w.inFlight, w.lastRequest = true, s.now
+	w.batchTarget = 0
 	if !w.tailKnown {
 		s.request(Request{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.onTail(t, r) })
 		return
@@ -158,7 +161,8 @@ func (w *writer) dropCanceled() {
 
 // batch encodes the head of the queue as the entries that follow the tail.
 func (w *writer) batch() (b Batch) {
-	at, size := w.tailPos, 0
+	at := w.tailPos
+	size := 0
 	for i, p := range w.queue {
 		size += len(p.Data)
 		if i > 0 && (w.single || i == batchEntries || size > batchBytes) {
@@ -182,7 +186,8 @@ func (w *writer) onTail(t *topic, r *Result) {
 		return
 	}
 	l := &r.Log
-	before, readAgain := w.tailPos, t.shard.now-w.tailReadAt < t.shard.cfg.Linger/4
+	before := w.tailPos
+	readAgain := t.shard.now-w.tailReadAt < t.shard.cfg.Linger/4
 	w.tailKnown, w.tailNumber, w.storeID, w.oldest, w.tailReadAt = true, 0, l.ID, l.Oldest, t.shard.now
 	w.tailPos = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
 	if k := len(l.Entries); k > 0 {
@@ -204,7 +209,8 @@ func (w *writer) onTail(t *topic, r *Result) {
 // observe moves a known tail to a live entry, so that the next append does not conflict with it.
 func (w *writer) observe(store string, number uint64, at home.Position) {
 	if w.tailKnown && !w.inFlight && w.storeID == store && number > w.tailNumber {
-		w.tailNumber, w.tailPos = number, at
+		w.tailNumber = number
+		w.tailPos = at
 	}
 }
 
@@ -228,7 +234,8 @@ func (w *writer) onAppend(t *topic, r *Result) {
 		w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies})
 		w.passTurn(t) // Each duplicate takes a request, so a batch of them would hold up other hubs.
 	default:
-		w.tailNumber, w.single = r.Entry.Number, false
+		w.tailNumber = r.Entry.Number
+		w.single = false
 		for range r.Count {
 			w.tailPos.Offset++
 			w.finishHead(t.shard, home.Ack{At: w.tailPos, Copies: t.shard.cfg.Copies})

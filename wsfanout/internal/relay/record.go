@@ -68,7 +68,8 @@ type decoder struct {
 func (d *decoder) number() uint64 {
 	n, size := binary.Uvarint(d.b)
 	if size <= 0 {
-		d.b, d.bad = nil, true
+		d.b = nil
+		d.bad = true
 		return 0
 	}
 	d.b = d.b[size:]
@@ -78,7 +79,8 @@ func (d *decoder) number() uint64 {
 func (d *decoder) text() string {
 	n := d.number()
 	if n > uint64(len(d.b)) {
-		d.b, d.bad = nil, true
+		d.b = nil
+		d.bad = true
 		return ""
 	}
 	s := string(d.b[:n])

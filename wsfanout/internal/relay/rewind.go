@@ -38,7 +38,9 @@ func (t *topic) rewound(c *home.Cursor) (shown uint64, ok bool) {
 // answerRewound makes a the report of a gap that covers the offsets up to shown.
 func (t *topic) answerRewound(a *home.Answer, from home.Position, shown uint64) {
 	t.shard.stats.Gaps++
-	a.Kind, a.Reason, a.From = home.Gapped, home.ReasonEpoch, from
+	a.Kind = home.Gapped
+	a.Reason = home.ReasonEpoch
+	a.From = from
 	if shown <= a.Start.Offset {
 		a.Start.Offset, a.Records = shown, slices.Clone(t.after(shown))
 		return
@@ -55,7 +57,8 @@ func (t *topic) reportMuted(recs []*home.Record) {
 	if len(t.muted) == 0 || len(recs) == 0 || recs[0].Kind == wire.Ephemeral {
 		return
 	}
-	from, last := recs[0].Position, recs[len(recs)-1].Position
+	from := recs[0].Position
+	last := recs[len(recs)-1].Position
 	from.Offset--
 	for _, id := range slices.Sorted(maps.Keys(t.muted)) {
 		start := last

@@ -60,11 +60,12 @@ func decodeSequenced(e Entry, likely string) (*home.Record, error) {
 // appendSequenced appends the head of the queue. After a failure it is sent again, and the broker
 // recognizes the IDs.
 func (w *writer) appendSequenced(t *topic) {
-	b, size := Batch{IDTTL: generatedIDTTL}, 0
+	b := Batch{IDTTL: generatedIDTTL}
+	size := 0
 	keep := w.queue[0].Keep
 	b.Limits = hint.Limits{Age: time.Duration(keep.Millis) * time.Millisecond, Bytes: int(keep.Bytes)}
 	for i, p := range w.queue {
-		if size += len(p.Data); i == batchEntries || i > 0 && size > batchBytes {
+		if size += len(p.Data); i == batchEntries || (i > 0 && size > batchBytes) {
 			break
 		}
 		if !p.Generated {
@@ -112,7 +113,8 @@ func (t *topic) rejoin(recs []*home.Record) bool {
 	var gap *home.Gap
 	if start := recs[n-1].Position; start != from {
 		t.reset()
-		t.base, t.older.discarded = start, 0
+		t.base = start
+		t.older.discarded = 0
 		t.shard.stats.Gaps++
 		gap = &home.Gap{Reason: home.ReasonFork, From: from, Start: start}
 	}

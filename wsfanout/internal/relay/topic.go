@@ -101,7 +101,8 @@ func (n *Node) AttachWindow(now time.Duration, id home.ClientID, name string, c 
 	s := n.ShardOf(name)
 	s.advanceClock(now)
 	t := s.topicOf(name)
-	t.closeAt, t.writerOnly = 0, false
+	t.closeAt = 0
+	t.writerOnly = false
 	t.clients[id] = &client{cursor: c, window: w, firstRead: t.readsStarted + 1}
 	t.waiting = append(t.waiting, id)
 	switch t.feed {
@@ -176,7 +177,7 @@ func (t *topic) holds(at home.Position) bool {
 		// at.Epoch.N is the broker's newest entry at a moment when the topic was empty. If that is
 		// before the floor, a whole log may have been written and discarded since. If it is after
 		// this log began, the position belongs to a later log.
-		return at.Epoch.Node == t.storeID && at.Epoch.N+1 >= t.floor && (at.Epoch.N <= t.base.Epoch.N || len(t.records) > 0 && at.Epoch.N < t.firstNumber)
+		return at.Epoch.Node == t.storeID && at.Epoch.N+1 >= t.floor && (at.Epoch.N <= t.base.Epoch.N || (len(t.records) > 0 && at.Epoch.N < t.firstNumber))
 	}
 	return at == t.base
 }
@@ -206,7 +207,8 @@ func (t *topic) trimSize() {
 // trimOld drops the records that are too old, and those that a backfill no longer needs.
 func (t *topic) trimOld() {
 	if t.older.until <= t.shard.now {
-		t.older.room, t.older.tries = 0, 0
+		t.older.room = 0
+		t.older.tries = 0
 		t.trim(func() bool { return t.bytes > t.shard.cfg.RingBytes })
 	}
 	age := min(t.shard.cfg.RingAge, cmp.Or(t.limits.Age, math.MaxInt64))
@@ -233,7 +235,9 @@ func (t *topic) trim(more func() bool) {
 
 func (t *topic) reset() {
 	t.shard.node.bytes.Add(int64(-t.bytes))
-	t.records, t.arrivals, t.bytes = nil, nil, 0
+	t.records = nil
+	t.arrivals = nil
+	t.bytes = 0
 }
 
 func (t *topic) deliver(recs []*home.Record, gap *home.Gap) {
@@ -264,7 +268,8 @@ func (t *topic) serve() {
 		case c.cursor.IsZero():
 			a.Kind = home.Fresh
 		case t.holds(pos) && !rewound:
-			a.Kind, a.Start = home.Resumed, pos
+			a.Kind = home.Resumed
+			a.Start = pos
 			a.Records = slices.Clone(t.after(a.Start.Offset))
 		case !endOnly && t.needsBackfill(c):
 			if !t.readPage(id, c) {

@@ -112,8 +112,11 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 		return
 	}
 	w := &t.writer
-	if number > 0 && (!w.tailKnown || w.storeID == log && number > w.tailNumber) {
-		w.tailKnown, w.storeID, w.tailNumber, w.tailPos = true, log, number, at
+	if number > 0 && (!w.tailKnown || (w.storeID == log && number > w.tailNumber)) {
+		w.tailKnown = true
+		w.storeID = log
+		w.tailNumber = number
+		w.tailPos = at
 	}
 	w.advance(t)
 }
@@ -147,7 +150,7 @@ func (w *writer) hasTurn(t *topic) bool {
 	}
 	own := w.turn.ticket
 	for hub, k := range s.turns.tickets[t.name] {
-		if k.value > 0 && (k.value < own || k.value == own && hub < s.cfg.ID) {
+		if k.value > 0 && (k.value < own || (k.value == own && hub < s.cfg.ID)) {
 			return false
 		}
 	}
@@ -157,7 +160,7 @@ func (w *writer) hasTurn(t *topic) bool {
 // conflict notes that another hub appended first.
 func (w *writer) conflict(t *topic) {
 	w.turn.conflicts++
-	if w.turn.ticket == 0 && w.turn.conflicts >= claimAfter || w.turn.conflicts >= yieldAfter {
+	if (w.turn.ticket == 0 && w.turn.conflicts >= claimAfter) || w.turn.conflicts >= yieldAfter {
 		w.turn.conflicts = 0
 		w.sendTicket(t, t.shard.turns.highest(t.name)+1)
 	}

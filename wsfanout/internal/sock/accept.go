@@ -111,7 +111,8 @@ func (u *upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	s.lastRead.Store(time.Now().UnixNano())
 	s.reader = &reader{}
 	nc, rw, err := s.reader.hijack()
-	s.reader.conn.Conn, s.reader.conn.s = s.nc, s
+	s.reader.conn.Conn = s.nc
+	s.reader.conn.s = s
 	return nc, rw, err
 }
 

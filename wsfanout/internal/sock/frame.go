@@ -123,7 +123,7 @@ var deflaters = sync.Pool{New: func() any {
 // takeover, so all of them share it.
 func (p *Pool) deflated(f *Frame) *Frame {
 	op := f.b[0] & 0xf
-	if op != opText && op != opBinary || len(f.b) < p.cfg.CompressMin {
+	if (op != opText && op != opBinary) || len(f.b) < p.cfg.CompressMin {
 		return f
 	}
 	o := f.otherForms()

@@ -61,7 +61,8 @@ func (s *Socket) Take(ctx context.Context) ([]*Frame, error) {
 		if n == 0 {
 			s.rescheduleLocked(nil)
 		} else {
-			s.pending, s.blockedSince = slices.Delete(s.pending, 0, n), time.Now()
+			s.pending = slices.Delete(s.pending, 0, n)
+			s.blockedSince = time.Now()
 		}
 		s.unlockAndNotify()
 		if n > 0 {

@@ -57,10 +57,15 @@ func (s *Socket) attach() *reader {
 
 // newReader makes a reader by a handshake in memory, the only way that coder has to make a Conn.
 func (p *Pool) newReader() *reader {
-	req := &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{
-		"Connection": {"Upgrade"}, "Upgrade": {"websocket"},
-		"Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="},
-	}}
+	req := &http.Request{
+		Method:     http.MethodGet,
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+		Header: http.Header{
+			"Connection": {"Upgrade"}, "Upgrade": {"websocket"},
+			"Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="},
+		},
+	}
 	w := memoryWriter{&reader{}, http.Header{}}
 	ws, err := websocket.Accept(w, req, nil)
 	if err != nil {
@@ -111,7 +116,9 @@ func (s *Socket) ReadThenSettle(settle func()) (b []byte, text bool, err error) 
 	if c.closeFrame != nil && !s.closing {
 		s.appendCloseLocked(c.closeFrame)
 	}
-	c.deferEnd, c.closeFrame, c.closed = false, nil, false
+	c.deferEnd = false
+	c.closeFrame = nil
+	c.closed = false
 	s.mu.Unlock()
 	if closed {
 		c.Close()

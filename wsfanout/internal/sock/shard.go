@@ -115,7 +115,8 @@ func (h *shard) run(ctx context.Context) {
 			continue
 		}
 		if cap(h.scratch) > 1<<20 {
-			h.scratch, h.joined = nil, nil // do not keep the memory of one large burst
+			h.scratch = nil
+			h.joined = nil // do not keep the memory of one large burst
 		}
 		select {
 		case <-h.wake: // more work has arrived, so the time slice continues

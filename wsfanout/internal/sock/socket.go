@@ -220,7 +220,7 @@ func (s *Socket) offer(f *Frame, l Lane, maxFrames int) bool {
 	if s.closing {
 		return true
 	}
-	if s.fullLocked(maxFrames) || len(s.pending) >= MaxFrames && s.stalledLocked() {
+	if s.fullLocked(maxFrames) || (len(s.pending) >= MaxFrames && s.stalledLocked()) {
 		return false
 	}
 	s.stalled = false
@@ -244,13 +244,14 @@ func (s *Socket) Stalled() bool {
 }
 
 func (s *Socket) stalledLocked() bool {
-	return s.stalled || s.state == writing && !s.blockedSince.IsZero() && time.Since(s.blockedSince) > stallTime
+	return s.stalled || (s.state == writing && !s.blockedSince.IsZero() && time.Since(s.blockedSince) > stallTime)
 }
 
 // wroteLocked ends a blocking write of n bytes.
 func (s *Socket) wroteLocked(n int) {
 	s.bytes -= n
-	s.stalled, s.blockedSince = s.stalledLocked(), time.Time{}
+	s.stalled = s.stalledLocked()
+	s.blockedSince = time.Time{}
 }
 
 // Full reports whether Offer would refuse.
@@ -291,9 +292,11 @@ func (s *Socket) hasRoomLocked() bool {
 func (s *Socket) unlockAndNotify() {
 	var fns []func()
 	if len(s.onDrain) > 0 && (s.closing || s.hasRoomLocked()) {
-		fns, s.onDrain = s.onDrain, nil
+		fns = s.onDrain
+		s.onDrain = nil
 	}
-	ended, peerClosed := s.readClosed && s.state == idle, s.peerClosed
+	ended := s.readClosed && s.state == idle
+	peerClosed := s.peerClosed
 	if ended && peerClosed {
 		s.linger.Stop()
 	}
@@ -316,7 +319,7 @@ func (s *Socket) Close(code int, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closing {
-		if code == CodeBehind || s.state == lagging || s.state == writing && s.stalledLocked() {
+		if code == CodeBehind || s.state == lagging || (s.state == writing && s.stalledLocked()) {
 			s.dropLocked()
 		}
 		s.closeLocked(code, reason)

@@ -41,7 +41,9 @@ type rawWriter struct {
 }
 
 func (t *rawWriter) TryWrite(b []byte) (int, error) {
-	t.b, t.n, t.err = b, 0, nil
+	t.b = b
+	t.n = 0
+	t.err = nil
 	err := t.raw.Write(t.fn)
 	t.b = nil
 	if err == nil {

@@ -151,7 +151,9 @@ func (s *Socket) rescheduleLocked(h *shard) {
 func (s *Socket) failLocked(h *shard) {
 	s.written = 0
 	s.dropLocked()
-	s.state, s.pending, s.bytes = idle, nil, 0
+	s.state = idle
+	s.pending = nil
+	s.bytes = 0
 	s.markClosingLocked()
 	s.closeConn()
 }

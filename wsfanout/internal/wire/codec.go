@@ -152,7 +152,10 @@ func (d *decoder) uint() uint64 {
 
 func (d *decoder) int() int { return int(d.upTo(math.MaxInt32)) }
 
-func (d *decoder) fail() { d.bad, d.b = true, nil }
+func (d *decoder) fail() {
+	d.bad = true
+	d.b = nil
+}
 
 func (d *decoder) byte() byte {
 	if len(d.b) == 0 {
@@ -294,7 +297,8 @@ func (d *decoder) termInfo() TermInfo {
 	if f > replicaKnown|replicaLeft {
 		d.fail()
 	}
-	o.ReplicaKnown, o.ReplicaLeft = f&replicaKnown != 0, f&replicaLeft != 0
+	o.ReplicaKnown = f&replicaKnown != 0
+	o.ReplicaLeft = f&replicaLeft != 0
 	return o
 }
 

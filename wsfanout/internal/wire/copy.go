@@ -278,7 +278,9 @@ func (d *decoder) copy() *Copy {
 		return nil
 	}
 	c := &Copy{
-		Term: d.term(), Length: d.uint(), Token: d.bool(),
+		Term:       d.term(),
+		Length:     d.uint(),
+		Token:      d.bool(),
 		Lineage:    listOf(d, func() Lineage { return Lineage{Epoch: d.term(), Verified: d.bool()} }),
 		Floor:      d.uint(),
 		FloorEpoch: d.term(),
@@ -291,9 +293,14 @@ func (d *decoder) copy() *Copy {
 	c.IDs = IDList{Clock: d.duration(), Epochs: listOf(d, d.term), Data: d.bytes()}
 	c.Parent, c.ParentLength = d.term(), d.uint()
 	c.Sessions = listOf(d, func() Session {
-		return Session{Origin: d.symbol(), Oldest: d.uint(), Idle: d.duration(), Entries: listOf(d, func() SessionEntry {
-			return SessionEntry{Seq: d.uint(), Topic: d.topic(), ID: d.text(), At: d.position()}
-		})}
+		return Session{
+			Origin: d.symbol(),
+			Oldest: d.uint(),
+			Idle:   d.duration(),
+			Entries: listOf(d, func() SessionEntry {
+				return SessionEntry{Seq: d.uint(), Topic: d.topic(), ID: d.text(), At: d.position()}
+			}),
+		}
 	})
 	if d.v3 {
 		c.Ancestors = listOf(d, d.term)

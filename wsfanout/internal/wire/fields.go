@@ -146,8 +146,13 @@ func (d *Decoder) message(t tag, p Header) Message {
 		return &Prepare{Header: p, Term: d.term(), Replica: d.symbol()}
 	case tagPromise:
 		return &Promise{
-			Header: p, Term: d.term(), Copy: d.copy(), Open: listOf(&d.decoder, d.termInfo), Active: d.term(), Replica: d.symbol(),
-			View: listOf(&d.decoder, d.symbol),
+			Header:  p,
+			Term:    d.term(),
+			Copy:    d.copy(),
+			Open:    listOf(&d.decoder, d.termInfo),
+			Active:  d.term(),
+			Replica: d.symbol(),
+			View:    listOf(&d.decoder, d.symbol),
 		}
 	case tagViewUpdate:
 		return &ViewUpdate{Header: p, Term: d.term(), View: listOf(&d.decoder, d.symbol)}

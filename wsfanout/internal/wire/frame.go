@@ -43,7 +43,9 @@ type Encoder struct {
 // Append adds a message to the current frame and reports whether the frame is full.
 func (e *Encoder) Append(m Message) (full bool) {
 	if len(e.b) == 0 {
-		e.v2, e.v3, e.v4 = e.Version >= V2, e.Version >= V3, e.Version >= V4
+		e.v2 = e.Version >= V2
+		e.v3 = e.Version >= V3
+		e.v4 = e.Version >= V4
 	}
 	if !e.v2 && m.tag() == tagWant {
 		return false
@@ -72,7 +74,8 @@ func (e *Encoder) Frame() []byte {
 	if len(b) == 0 {
 		return nil
 	}
-	e.nodes, e.index = e.nodes[:0], nil
+	e.nodes = e.nodes[:0]
+	e.index = nil
 	if cap(b) > keep {
 		e.b = nil
 		return b
@@ -112,7 +115,8 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 	if len(frame) == 0 || frame[0] < byte(V1) || frame[0] > byte(Newest) {
 		return nil, ErrFrame
 	}
-	d.b, d.bad = frame[1:], false
+	d.b = frame[1:]
+	d.bad = false
 	d.v2, d.v3, d.v4 = frame[0] >= byte(V2), frame[0] >= byte(V3), frame[0] >= byte(V4)
 	for len(d.b) > 0 {
 		var m Message
@@ -123,10 +127,10 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 			rest := d.b
 			d.b = body
 			m = d.message(tag(d.byte()), Header{Part: d.int()})
-			d.bad = d.bad || m != nil && len(d.b) > 0
+			d.bad = d.bad || (m != nil && len(d.b) > 0)
 			d.b = rest
 		}
-		if d.bad || m == nil && d.v2 {
+		if d.bad || (m == nil && d.v2) {
 			return nil, ErrFrame
 		}
 		if m != nil {

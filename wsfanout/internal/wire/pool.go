@@ -29,7 +29,8 @@ const maxSlab = 512
 func (s *Slab[T]) New() *T {
 	n := len(s.used)
 	if n == cap(s.used) {
-		s.used, n = make([]T, 0, min(2*n+1, maxSlab)), 0
+		s.used = make([]T, 0, min(2*n+1, maxSlab))
+		n = 0
 	}
 	s.used = s.used[:n+1]
 	return &s.used[n]

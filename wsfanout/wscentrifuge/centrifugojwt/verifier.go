@@ -38,7 +38,10 @@ func New(cfg Config) (*Verifier, error) {
 	}
 
 	v := &Verifier{
-		key: key, audience: cfg.Audience, issuer: cfg.Issuer, log: newRefusalLog(cfg.Logger),
+		key:      key,
+		audience: cfg.Audience,
+		issuer:   cfg.Issuer,
+		log:      newRefusalLog(cfg.Logger),
 		// The parser must accept an expired token, because a client gives up after a refusal.
 		parser: jwt.NewParser(jwt.WithoutClaimsValidation()),
 	}
@@ -166,7 +169,8 @@ func (v *Verifier) refresh(ctx context.Context, old wsfanout.Identity, token str
 		return id, nil
 	}
 
-	before, after := claimsOf(old), claimsOf(id)
+	before := claimsOf(old)
+	after := claimsOf(id)
 	if !slices.Equal(before.Channels, after.Channels) || !bytes.Equal(before.Info, after.Info) {
 		// ErrForbidden would make the client give up.
 		return wsfanout.Identity{}, errors.New("the token's channels or info have changed, so the client must reconnect")

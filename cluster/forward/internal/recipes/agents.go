@@ -32,7 +32,8 @@ func mountAgents(app *ha.App, mux *http.ServeMux) (err error) {
 
 // connect holds an agent's socket. The agent reconnects whenever it is closed.
 func (a *agents) connect(w http.ResponseWriter, r *http.Request) {
-	ctx, name := r.Context(), r.PathValue("name")
+	ctx := r.Context()
+	name := r.PathValue("name")
 	previous, err := a.records.Get(ctx, name)
 	if errors.Is(err, kv.ErrNotFound) {
 		_, err = a.records.Add(ctx, name, nil, 0)

@@ -22,7 +22,8 @@ func queueStreams(next http.Handler) http.HandlerFunc {
 	var streams sync.Map
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && r.Header.Get("Last-Event-ID") == "" {
-			session, ended := r.Header.Get("Mcp-Session-Id"), make(chan struct{})
+			session := r.Header.Get("Mcp-Session-Id")
+			ended := make(chan struct{})
 			defer close(ended)
 			defer streams.CompareAndDelete(session, ended)
 			if previous, ok := streams.Swap(session, ended); ok {

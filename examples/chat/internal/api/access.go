@@ -29,7 +29,11 @@ type Access struct {
 // failover of master.
 func NewAccess(node *cluster.Node, master cluster.DB, db *store.Store) (*Access, error) {
 	sessions, err := cache.New(cache.Config[store.Session]{
-		Node: node, DB: master, Name: "sessions", Load: db.Session, TTL: sessionTTL,
+		Node: node,
+		DB:   master,
+		Name: "sessions",
+		Load: db.Session,
+		TTL:  sessionTTL,
 	})
 	if err != nil {
 		return nil, err
@@ -68,7 +72,7 @@ func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, er
 	if err != nil && !errors.Is(err, store.ErrNotFound) && ctx.Err() == nil {
 		session, err = a.store.SessionWithoutMaster(ctx, token) // signed-in users can still read
 	}
-	if errors.Is(err, store.ErrNotFound) || err == nil && session.ExpiresAt <= time.Now().UnixMilli() {
+	if errors.Is(err, store.ErrNotFound) || (err == nil && session.ExpiresAt <= time.Now().UnixMilli()) {
 		err = errNoSession
 	}
 	return session, err

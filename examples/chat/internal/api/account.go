@@ -52,7 +52,7 @@ var demoName = regexp.MustCompile(`^[\pL\pN\pP\pS][\pL\pM\pN\pP\pS \x{200c}\x{20
 
 // isName reports whether a user of this server can have the name.
 func (s *API) isName(name string) bool {
-	return userName.MatchString(name) || s.Demo && demoName.MatchString(name)
+	return userName.MatchString(name) || (s.Demo && demoName.MatchString(name))
 }
 
 // userNamed finds a user. An impossible name costs no query.

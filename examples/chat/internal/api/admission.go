@@ -36,8 +36,9 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	full := a.inFlight >= limit
-	held, share := a.clients[client], max(limit/crowdedShare, 1)
-	if held > 0 && full || held >= share && isRecent(a.crowded) && isRecent(a.busy[client]) {
+	held := a.clients[client]
+	share := max(limit/crowdedShare, 1)
+	if (held > 0 && full) || (held >= share && isRecent(a.crowded) && isRecent(a.busy[client])) {
 		if held > share {
 			a.markBusyLocked(client)
 		}

@@ -72,9 +72,14 @@ func New(d Deps) (*API, error) {
 	}
 	service := d.Config().ServiceSettings
 	s := &API{
-		Deps: d, store: d.Access.store, service: service, clients: clientAddresses{service.Proxies()}, present: present,
-		passwords: make(chan struct{}, 4), pictures: make(chan struct{}, 2),
-		posting: quota{window: PostsWindow},
+		Deps:      d,
+		store:     d.Access.store,
+		service:   service,
+		clients:   clientAddresses{service.Proxies()},
+		present:   present,
+		passwords: make(chan struct{}, 4),
+		pictures:  make(chan struct{}, 2),
+		posting:   quota{window: PostsWindow},
 	}
 	s.sessions = s.newSessions()
 	s.routes = s.newRoutes()
@@ -96,8 +101,12 @@ type Stats struct {
 // Stats returns the API's counters.
 func (s *API) Stats() Stats {
 	return Stats{
-		Posts: s.stats.posts.Load(), Repeats: s.stats.repeats.Load(), Uncertain: s.stats.uncertain.Load(),
-		Refused: s.stats.refused.Load(), InFlight: s.serving.count(), Uploads: s.stats.uploads.Load(),
+		Posts:     s.stats.posts.Load(),
+		Repeats:   s.stats.repeats.Load(),
+		Uncertain: s.stats.uncertain.Load(),
+		Refused:   s.stats.refused.Load(),
+		InFlight:  s.serving.count(),
+		Uploads:   s.stats.uploads.Load(),
 	}
 }
 

@@ -133,7 +133,8 @@ func kindOf(said string, head []byte) string {
 func (s *API) mayRead(w http.ResponseWriter, r *http.Request, user store.User, key string) bool {
 	ctx, cancel := s.untilMasterFails(r.Context())
 	defer cancel()
-	f, err := store.File{}, store.ErrNotFound
+	f := store.File{}
+	err := store.ErrNotFound
 	if fileKey.MatchString(key) {
 		f, err = s.store.File(ctx, key)
 	}
@@ -177,8 +178,10 @@ func (s *API) send(w http.ResponseWriter, r *http.Request, key string) {
 	}
 	w.Header().Set("Etag", `"1"`) // A key never has another content, and all releases must agree.
 	filehttp.ServeFile(newSteady(w, nil), r, f, &filehttp.Options{
-		ContentType: kind, Inline: strings.HasPrefix(kind, "image/"),
-		CacheControl: "private, max-age=31536000, immutable", Logger: s.Log,
+		ContentType:  kind,
+		Inline:       strings.HasPrefix(kind, "image/"),
+		CacheControl: "private, max-age=31536000, immutable",
+		Logger:       s.Log,
 	})
 }
 

@@ -60,5 +60,5 @@ func (c clientAddresses) network(r *http.Request) string {
 
 // secure reports whether the client uses HTTPS.
 func (c clientAddresses) secure(r *http.Request) bool {
-	return r.TLS != nil || c.isTrusted(peer(r)) && strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https")
+	return r.TLS != nil || (c.isTrusted(peer(r)) && strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https"))
 }

@@ -61,7 +61,7 @@ func (s *API) search(w http.ResponseWriter, r *http.Request, user store.User) {
 		return
 	}
 	limit, ok := query(w, r, "limit", 50, maxList)
-	if !ok || room != "" && !s.inRoom(w, r, user, room) {
+	if !ok || (room != "" && !s.inRoom(w, r, user, room)) {
 		return
 	}
 	find := s.store.Search

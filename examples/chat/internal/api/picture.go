@@ -227,7 +227,9 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 		return fmt.Errorf("%w: %w", errNoPreview, err)
 	}
 	_, err = s.Files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{
-		ContentType: kind, Filename: o.Filename(), IfAbsent: s.Files.Capabilities().IfAbsent,
+		ContentType: kind,
+		Filename:    o.Filename(),
+		IfAbsent:    s.Files.Capabilities().IfAbsent,
 	})
 	if err != nil && !errors.Is(err, fs.ErrExist) { // Another server may have made it.
 		return err

@@ -85,7 +85,13 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 		return
 	}
 	m, added, err := s.store.AddMessage(r.Context(), store.Message{
-		ID: in.ID, Room: in.Room, User: user.Name, Client: in.Client, Number: in.Number, Text: in.Text, File: in.File,
+		ID:     in.ID,
+		Room:   in.Room,
+		User:   user.Name,
+		Client: in.Client,
+		Number: in.Number,
+		Text:   in.Text,
+		File:   in.File,
 	}, func(tx *sqlx.Tx, m store.Message) error {
 		data, err := json.Marshal(m)
 		if err != nil {
@@ -122,7 +128,10 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 			s.Broken(w, r, err)
 			return
 		}
-		response.Epoch, response.Offset, response.Copies, response.Home = pos.Epoch, pos.Offset, pos.Copies, s.Hub.Home(roomPrefix+m.Room)
+		response.Epoch = pos.Epoch
+		response.Offset = pos.Offset
+		response.Copies = pos.Copies
+		response.Home = s.Hub.Home(roomPrefix + m.Room)
 	}
 	s.stats.posts.Add(1)
 	s.wrote(w, r)

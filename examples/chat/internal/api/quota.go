@@ -19,7 +19,8 @@ func (q *quota) take(key string, most int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if now := time.Now(); q.count == nil || now.Sub(q.began) >= q.window {
-		q.began, q.count = now, map[string]int{}
+		q.began = now
+		q.count = map[string]int{}
 	}
 	if q.count[key] >= most {
 		return false

@@ -23,8 +23,11 @@ const (
 // newSessions returns the middleware that carries the tokens.
 func (s *API) newSessions() func(http.Handler) http.Handler {
 	return s.DB.MiddlewareWith(dbrouter.MiddlewareOptions{
-		CookiePath: "/api/", CookieMaxAge: readTokenTTL, Secure: s.secureCookies,
-		WritesOnly: true, AllowUnsigned: true,
+		CookiePath:    "/api/",
+		CookieMaxAge:  readTokenTTL,
+		Secure:        s.secureCookies,
+		WritesOnly:    true,
+		AllowUnsigned: true,
 	})
 }
 
@@ -60,7 +63,12 @@ func (s *API) wrote(w http.ResponseWriter, r *http.Request) {
 		value = "1" // without replicas, the response gets no token
 	}
 	http.SetCookie(w, &http.Cookie{
-		Name: masterCookie, Value: value, Path: "/api/", MaxAge: int(masterCookieTTL / time.Second),
-		HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: s.secureCookies(r),
+		Name:     masterCookie,
+		Value:    value,
+		Path:     "/api/",
+		MaxAge:   int(masterCookieTTL / time.Second),
+		HttpOnly: true,
+		SameSite: http.SameSiteLaxMode,
+		Secure:   s.secureCookies(r),
 	})
 }

@@ -64,8 +64,13 @@ func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
 
 func (s *API) cookie(r *http.Request, token string, expires time.Time) *http.Cookie {
 	return &http.Cookie{
-		Name: cookieName, Value: token, Path: "/", Expires: expires, HttpOnly: true, SameSite: http.SameSiteLaxMode,
-		Secure: s.secureCookies(r),
+		Name:     cookieName,
+		Value:    token,
+		Path:     "/",
+		Expires:  expires,
+		HttpOnly: true,
+		SameSite: http.SameSiteLaxMode,
+		Secure:   s.secureCookies(r),
 	}
 }
 

@@ -86,7 +86,7 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 	case "activate", "deactivate":
 		ended, err = s.store.SetActive(ctx, u.ID, in.Action == "activate")
 	case "reset-password":
-		if u.FromLDAP() || u.FromFile() && s.Config().DirectorySettings.Path != "" {
+		if u.FromLDAP() || (u.FromFile() && s.Config().DirectorySettings.Path != "") {
 			Fail(w, http.StatusConflict, fmt.Sprintf("the password of %q is kept in the directory: change it there", u.Name))
 			return
 		}

@@ -195,8 +195,10 @@ func (s *script) choose(ctx context.Context, topics []string) (victim *process, 
 	topic := topics[s.victims%len(topics)]
 	leader := s.v.LeadersKilled < s.wants.leaders && s.victims%2 == 1
 	for p, v := range views {
-		if leader && v.Leader == v.ID || !leader && v.Home[topic] == v.ID {
-			victim, id, leads = p, v.ID, v.Leader == v.ID
+		if (leader && v.Leader == v.ID) || (!leader && v.Home[topic] == v.ID) {
+			victim = p
+			id = v.ID
+			leads = v.Leader == v.ID
 			for _, t := range topics {
 				if v.Home[t] == v.ID {
 					led = append(led, t)
@@ -229,8 +231,12 @@ func (s *script) judge() {
 		fmt.Println("fault:", e)
 	}
 	v := &s.v
-	v.Published, v.Acknowledged, v.Delivered = counts.Published, counts.Acknowledged, counts.Delivered
-	v.Lost, v.Duplicates, v.Disordered = counts.Lost, counts.Duplicates, counts.Disordered
+	v.Published = counts.Published
+	v.Acknowledged = counts.Acknowledged
+	v.Delivered = counts.Delivered
+	v.Lost = counts.Lost
+	v.Duplicates = counts.Duplicates
+	v.Disordered = counts.Disordered
 	v.Files = len(s.load.files)
 	v.GapsReported = s.load.gaps()
 	v.Failover = medianAndMax{P50: quantile(s.failovers, 0.5), Max: quantile(s.failovers, 1)}

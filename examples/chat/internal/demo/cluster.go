@@ -280,7 +280,7 @@ func (c *demoCluster) views(ctx context.Context, topics ...string) map[*process]
 
 // serves reports whether a node in the given state belongs to the cluster.
 func (c *demoCluster) serves(state string) bool {
-	return state == "running" || state == "cut" && c.links == settings.LinksFallback
+	return state == "running" || (state == "cut" && c.links == settings.LinksFallback)
 }
 
 // running counts the nodes that should belong to the cluster.
@@ -326,7 +326,7 @@ func (c *demoCluster) unsettled(ctx context.Context) string {
 		switch {
 		case len(v.Alive) != n:
 			return fmt.Sprintf("%s sees %d of %d nodes", p.name, len(v.Alive), n)
-		case v.Leader == "" || leader != "" && v.Leader != leader:
+		case v.Leader == "" || (leader != "" && v.Leader != leader):
 			return p.name + " has no leader, or another one than the others"
 		case !v.Settled:
 			return p.name + " is still taking over or copying topics"
@@ -350,7 +350,8 @@ func (c *demoCluster) unsettled(ctx context.Context) string {
 
 // storage describes the database and the file store for display.
 func (c *demoCluster) storage() string {
-	database, files := "SQLite", "a folder"
+	database := "SQLite"
+	files := "a folder"
 	if c.db != nil {
 		database = c.db.title + " with two replicas"
 	}

@@ -70,7 +70,9 @@ func newDatabases(dir, driver string, firstPort int) (*databases, error) {
 		name := fmt.Sprint("db", i+1)
 		p.servers = append(p.servers, &database{
 			service: service{name: name, log: filepath.Join(dir, name+".log"), dir: p.dir},
-			data:    filepath.Join(p.dir, name), port: port, admin: engine.Admin{Driver: driver},
+			data:    filepath.Join(p.dir, name),
+			port:    port,
+			admin:   engine.Admin{Driver: driver},
 		})
 		if name == strings.TrimSpace(string(last)) {
 			p.primary = i

@@ -94,7 +94,8 @@ func (p *databases) promote(ctx context.Context, i int) error {
 	if err := p.system.promote(ctx, d, p.others(d)); err != nil {
 		return err
 	}
-	p.primary, d.replayPaused = i, false
+	p.primary = i
+	d.replayPaused = false
 	for _, other := range p.others(d) {
 		if err := p.system.follow(ctx, other, d); err != nil {
 			return err

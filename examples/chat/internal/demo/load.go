@@ -82,10 +82,16 @@ func startLoad(ctx context.Context, base string, o loadOptions) (_ *load, err er
 	if err != nil {
 		return nil, err
 	}
-	l := &load{url: base, tally: NewTally(), files: map[string][]byte{}, http: &http.Client{
-		Jar: jar, Timeout: 10 * time.Second,
-		Transport: &http.Transport{MaxIdleConnsPerHost: 256, MaxConnsPerHost: 512},
-	}}
+	l := &load{
+		url:   base,
+		tally: NewTally(),
+		files: map[string][]byte{},
+		http: &http.Client{
+			Jar:       jar,
+			Timeout:   10 * time.Second,
+			Transport: &http.Transport{MaxIdleConnsPerHost: 256, MaxConnsPerHost: 512},
+		},
+	}
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	defer func() {
 		if err != nil {
@@ -185,7 +191,8 @@ func (l *load) publish(ctx context.Context, name, room string, every, offset tim
 			"room": strings.TrimPrefix(room, topicPrefix), "id": fmt.Sprintf("%s-%d-%d", name, n, time.Now().UnixNano()),
 			"client": name, "n": n, "text": fmt.Sprintf("message %d of %s", n, name),
 		}
-		begun, pause := time.Now(), 5*time.Millisecond
+		begun := time.Now()
+		pause := 5 * time.Millisecond
 		for {
 			sent := time.Now()
 			retry, err := l.try(l.ctx, "/api/v4/posts", body, nil)
@@ -317,11 +324,14 @@ func (l *load) subscribe(ctx context.Context, name, room string) (*subscription,
 		header.Add("Cookie", c.Name+"="+c.Value)
 	}
 	s.client, err = client.Dial(ctx, client.Config{
-		URLs: []string{"ws" + strings.TrimPrefix(l.url, "http") + "/api/v4/websocket"}, Header: header, Topics: []string{room},
-		MinRetry: 50 * time.Millisecond, MaxRetry: time.Second,
-		OnFrame: func(b []byte) { s.frame(name, b) },
-		OnGap:   s.gap,
-		OnState: s.state,
+		URLs:     []string{"ws" + strings.TrimPrefix(l.url, "http") + "/api/v4/websocket"},
+		Header:   header,
+		Topics:   []string{room},
+		MinRetry: 50 * time.Millisecond,
+		MaxRetry: time.Second,
+		OnFrame:  func(b []byte) { s.frame(name, b) },
+		OnGap:    s.gap,
+		OnState:  s.state,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

@@ -36,7 +36,8 @@ func newMySQL(dir string) (*databases, error) {
 		return nil, err
 	}
 	m := &mysql{program: program.Path, password: password}
-	p.system, p.title = m, "MySQL "+program.Version
+	p.system = m
+	p.title = "MySQL " + program.Version
 	library := ".so"
 	if runtime.GOOS == "windows" {
 		library = ".dll"
@@ -85,7 +86,8 @@ DROP USER root@localhost;
 // initialize creates the data directory under another name first, so that an interrupted run
 // leaves nothing that the next one would take for a database.
 func (m *mysql) initialize(ctx context.Context, d *database) error {
-	partial, script := d.data+".new", d.data+".sql"
+	partial := d.data + ".new"
+	script := d.data + ".sql"
 	if err := os.RemoveAll(partial); err != nil {
 		return err
 	}

@@ -41,13 +41,15 @@ func newPostgres(dir string) (*databases, error) {
 		}
 	}
 	pg := postgres{engine.PostgresInstall{Bin: filepath.Dir(program.Path), User: "chat"}}
-	p.system, p.title = pg, "PostgreSQL "+program.Version
+	p.system = pg
+	p.title = "PostgreSQL " + program.Version
 	for _, d := range p.servers {
 		const url = "postgres://chat@%s:%d/%s?sslmode=disable"
 		d.dsn = fmt.Sprintf(url, host, d.port, "chat")
 		d.admin.DSN = fmt.Sprintf(url, host, d.port, "postgres")
 		d.argv = pg.ServeCommand(d.data, d.port)
-		d.as, d.end = as, "QUIT" // at once, as after a crash
+		d.as = as
+		d.end = "QUIT" // at once, as after a crash
 	}
 	return p, nil
 }

@@ -69,7 +69,12 @@ func (p *process) start(ctx context.Context) error {
 		return err
 	}
 	ended := make(chan struct{})
-	p.cmd, p.stdin, p.ended, p.state, p.partitioned, p.reason = cmd, stdin, ended, "starting", false, ""
+	p.cmd = cmd
+	p.stdin = stdin
+	p.ended = ended
+	p.state = "starting"
+	p.partitioned = false
+	p.reason = ""
 	p.mu.Unlock()
 
 	listening := make(chan struct{})
@@ -144,7 +149,9 @@ func (p *process) kill() error {
 // pause suspends the node, or resumes it if it is suspended.
 func (p *process) pause() error {
 	p.mu.Lock()
-	on, before, stopping := p.state == "paused", "running", p.state == "stopping"
+	on := p.state == "paused"
+	before := "running"
+	stopping := p.state == "stopping"
 	if p.partitioned {
 		before = "cut"
 	}
@@ -175,11 +182,13 @@ func (p *process) signal(send func(*os.Process) error, state string) error {
 // cut toggles a partition between this node and the others. The database, the files and the proxy
 // stay reachable.
 func (p *process) cut() error {
-	line, state := "cut", "cut"
+	line := "cut"
+	state := "cut"
 	s, _ := p.current()
 	switch s {
 	case "cut":
-		line, state = "heal", "running"
+		line = "heal"
+		state = "running"
 	case "running":
 	default:
 		return fmt.Errorf("%s is %s", p.name, s)
@@ -189,7 +198,8 @@ func (p *process) cut() error {
 	if _, err := fmt.Fprintln(p.stdin, line); err != nil {
 		return fmt.Errorf("%s: %w", p.name, err)
 	}
-	p.state, p.partitioned = state, state == "cut"
+	p.state = state
+	p.partitioned = state == "cut"
 	return nil
 }
 

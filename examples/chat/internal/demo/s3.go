@@ -31,21 +31,26 @@ const (
 // newObjects finds MinIO, or else versitygw. Neither reads the other's files, so a directory in
 // which an earlier demo stored objects keeps its server.
 func newObjects(dir string) (*objects, error) {
-	minioRoot, versitygwRoot := filepath.Join(dir, "minio"), filepath.Join(dir, "s3")
+	minioRoot := filepath.Join(dir, "minio")
+	versitygwRoot := filepath.Join(dir, "s3")
 	engines := []engine.Engine{engine.MinIO, engine.Versitygw}
 	hint := "versitygw also works, and without -files the demo needs neither"
 	if _, err := os.Stat(versitygwRoot); err == nil {
-		engines, hint = engines[1:], "it wrote the files in "+versitygwRoot
+		engines = engines[1:]
+		hint = "it wrote the files in " + versitygwRoot
 	} else if _, err := os.Stat(minioRoot); err == nil {
-		engines, hint = engines[:1], "it wrote the files in "+minioRoot
+		engines = engines[:1]
+		hint = "it wrote the files in " + minioRoot
 	}
 	name, program, err := find(engines[0], engines[1:]...)
 	if err != nil {
 		return nil, fmt.Errorf("-files s3: %w; %s", err, hint)
 	}
-	root, command := minioRoot, engine.MinIOCommand
+	root := minioRoot
+	command := engine.MinIOCommand
 	if name == engine.Versitygw.Name {
-		root, command = versitygwRoot, engine.VersitygwCommand
+		root = versitygwRoot
+		command = engine.VersitygwCommand
 	}
 	port, err := freePort(host, 7070)
 	if err != nil {
@@ -60,7 +65,11 @@ func newObjects(dir string) (*objects, error) {
 		addr:    net.JoinHostPort(host, strconv.Itoa(port)),
 	}
 	o.argv, o.env = command(engine.S3Config{
-		Program: program.Path, Addr: o.addr, Dir: root, AccessKey: bucketKey, SecretKey: bucketSecret,
+		Program:   program.Path,
+		Addr:      o.addr,
+		Dir:       root,
+		AccessKey: bucketKey,
+		SecretKey: bucketSecret,
 	})
 	return o, nil
 }

@@ -86,13 +86,15 @@ func (s *service) start() error {
 	}
 	defer log.Close()
 	cmd := s.command(context.Background(), s.argv)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	tie, err := startTied(cmd, s.end)
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
 	ended := make(chan struct{})
-	s.tie, s.ended = tie, ended
+	s.tie = tie
+	s.ended = ended
 	go func() {
 		_ = cmd.Wait() // the log says why
 		close(ended)
@@ -122,7 +124,8 @@ func (s *service) runs() bool {
 // kill ends the program with its signal, and returns when it has ended.
 func (s *service) kill() {
 	s.mu.Lock()
-	tie, ended := s.tie, s.ended
+	tie := s.tie
+	ended := s.ended
 	s.mu.Unlock()
 	if ended == nil {
 		return

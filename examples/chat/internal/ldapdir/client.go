@@ -112,7 +112,9 @@ func (c *client) session(ctx context.Context, fn func(*ldap.Conn) error) (err er
 // request searches for the users that also match a condition.
 func (c *client) request(condition string) *ldap.SearchRequest {
 	return &ldap.SearchRequest{
-		BaseDN: c.BaseDN, Scope: ldap.ScopeWholeSubtree, Filter: "(&(" + condition + ")" + c.Filter() + ")",
+		BaseDN:     c.BaseDN,
+		Scope:      ldap.ScopeWholeSubtree,
+		Filter:     "(&(" + condition + ")" + c.Filter() + ")",
 		Attributes: []string{c.IdAttribute, c.UsernameAttribute, c.LoginIdAttribute},
 	}
 }

@@ -121,7 +121,8 @@ func (d *Directory) Check(ctx context.Context, maxAge time.Duration) error {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return d.checkErr
 		}
-		d.checked, d.checkErr = time.Now(), err
+		d.checked = time.Now()
+		d.checkErr = err
 	}
 	return d.checkErr
 }

@@ -17,7 +17,8 @@ func checkPlausible(missing map[string]store.User, found int, refused []entry) e
 	for _, e := range refused {
 		names[strings.ToLower(e.name)] = e.id != ""
 	}
-	active, renewed := 0, 0
+	active := 0
+	renewed := 0
 	for _, u := range missing {
 		if u.Deactivated() { // An operator has confirmed it.
 			continue

@@ -57,7 +57,10 @@ type File struct {
 // Open returns a File and starts the goroutine that writes it. The first record creates the file.
 func Open(cfg Config) *File {
 	return open(cfg, &lumberjack.Logger{
-		Filename: cfg.Path, MaxSize: cfg.MaxSizeMB, MaxBackups: cfg.MaxBackups, Compress: true,
+		Filename:   cfg.Path,
+		MaxSize:    cfg.MaxSizeMB,
+		MaxBackups: cfg.MaxBackups,
+		Compress:   true,
 	})
 }
 
@@ -85,7 +88,8 @@ func open(cfg Config, out io.WriteCloser) *File {
 // retry writes the notice if the latest record was dropped.
 func (f *File) retry(out io.WriteCloser, notice func(int64) []byte) {
 	f.mu.Lock()
-	err, dropped := f.err, f.dropped
+	err := f.err
+	dropped := f.dropped
 	f.mu.Unlock()
 	if err == nil {
 		return

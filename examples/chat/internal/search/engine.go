@@ -43,8 +43,10 @@ func newEngine(c settings.ElasticsearchSettings) *engine {
 		return (&tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout}, Config: config}).DialContext(ctx, network, addr)
 	}
 	return &engine{
-		url: strings.TrimRight(c.ConnectionURL, "/"), username: c.Username, password: c.Password,
-		alias: c.IndexPrefix + "chat-messages",
+		url:      strings.TrimRight(c.ConnectionURL, "/"),
+		username: c.Username,
+		password: c.Password,
+		alias:    c.IndexPrefix + "chat-messages",
 		http: &http.Client{
 			Timeout:       timeout,
 			Transport:     &http.Transport{DialTLSContext: dialTLS, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute},

@@ -130,7 +130,7 @@ func (x *Index) Search(ctx context.Context, user, room, text string, limit int) 
 func (x *Index) searchIndexed(
 	ctx context.Context, user, room string, words []string, limit int,
 ) (found []store.Message, upTo int64, err error) {
-	if o := x.outage.Load(); len(words) == 0 || o != nil && time.Since(o.at) < searchBackoff {
+	if o := x.outage.Load(); len(words) == 0 || (o != nil && time.Since(o.at) < searchBackoff) {
 		return nil, 0, nil
 	}
 	filters := []object{{"terms": object{"readers": []string{everyone, user}}}}

@@ -64,7 +64,7 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 		return err
 	}
 	gone, err := x.deleted(ctx, oldest)
-	if err != nil || len(gone) == 0 && !restarted {
+	if err != nil || (len(gone) == 0 && !restarted) {
 		return err
 	}
 	return x.Prune(ctx)
@@ -74,7 +74,7 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 // database that was restored or has failed over gives out numbers again.
 func (x *Index) confirm(ctx context.Context, c checkpoint) (int64, error) {
 	m, err := x.store.MessageUpTo(ctx, c.Seq)
-	if errors.Is(err, store.ErrNotFound) || err == nil && (checkpoint{m.Seq, m.ID}) != c {
+	if errors.Is(err, store.ErrNotFound) || (err == nil && (checkpoint{m.Seq, m.ID}) != c) {
 		return 0, nil
 	}
 	return c.Seq, err

@@ -93,7 +93,7 @@ func (s *Server) admin(next http.Handler) http.Handler {
 // browser, known by its Accept-Language, gets none, because it would open a dialog over the form.
 func (s *Server) challenge(w http.ResponseWriter, r *http.Request) {
 	browser := r.Header.Get("Accept-Language") != ""
-	if name := routeName(r); name == "session" || isPageFile(name) && browser {
+	if name := routeName(r); name == "session" || (isPageFile(name) && browser) {
 		s.page.ServeHTTP(w, r)
 		return
 	}

@@ -44,8 +44,13 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if s.cfg.ServiceSettings.ConsoleProtectData { // as the console does
-			info.Args, info.Output, info.Metadata = "", "", nil
-			info.UniqueKey, info.LimitKey, info.OrderKey, info.Tenant = "", "", "", ""
+			info.Args = ""
+			info.Output = ""
+			info.Metadata = nil
+			info.UniqueKey = ""
+			info.LimitKey = ""
+			info.OrderKey = ""
+			info.Tenant = ""
 		}
 		list = append(list, info)
 	}

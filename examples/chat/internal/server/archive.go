@@ -116,7 +116,8 @@ func (a *archive) find(ctx context.Context, seq int64) (*segment, error) {
 				}
 				s.add(list)
 				if last := list[len(list)-1]; slices.Contains(a.keys[start], key) && last.Seq >= s.last.Seq {
-					s.first, s.last = list[0], last
+					s.first = list[0]
+					s.last = last
 				}
 			}
 			a.current = s
@@ -152,9 +153,11 @@ func (a *archive) add(ctx context.Context, list []store.Message) error {
 	for i, m := range list {
 		records[i] = export.RecordOf(m)
 	}
-	last, s := records[len(list)-1], a.current
+	last := records[len(list)-1]
+	s := a.current
 	if s != nil && last.Seq <= s.last.Seq {
-		prefix, n := fmt.Sprintf("messages/%019d-", s.start), 0
+		prefix := fmt.Sprintf("messages/%019d-", s.start)
+		n := 0
 		if keys := a.supplements[s.start]; len(keys) > 0 {
 			n, _ = strconv.Atoi(keys[len(keys)-1][len(prefix):][:4]) // exportKey has matched it
 		}
@@ -177,7 +180,8 @@ func (a *archive) add(ctx context.Context, list []store.Message) error {
 	}
 	next.add(records)
 	a.keys[next.start] = []string{key}
-	a.starts, a.current = append(a.starts, next.start), next
+	a.starts = append(a.starts, next.start)
+	a.current = next
 	_, err := a.files.WriteFile(ctx, anchorKey, nil, &filestore.PutOptions{Metadata: meta})
 	return err
 }
@@ -189,7 +193,9 @@ func (a *archive) write(ctx context.Context, key string, list []store.Message, m
 		return err
 	}
 	_, err = a.files.WriteFile(ctx, key, file, &filestore.PutOptions{
-		IfAbsent: a.files.Capabilities().IfAbsent, ContentType: a.format.ContentType, Metadata: meta,
+		IfAbsent:    a.files.Capabilities().IfAbsent,
+		ContentType: a.format.ContentType,
+		Metadata:    meta,
 	})
 	return err
 }

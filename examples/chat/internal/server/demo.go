@@ -27,8 +27,14 @@ func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
 	}
 	lead := s.lead.State()
 	state := demoState{
-		ID: s.node.ID(), Name: s.nodeName(), Leader: lead.LeaderID, Term: lead.Term, Leading: lead.Leading, Alive: s.node.Alive(),
-		Settled: s.hub.Stats().Settled, Home: map[string]string{},
+		ID:      s.node.ID(),
+		Name:    s.nodeName(),
+		Leader:  lead.LeaderID,
+		Term:    lead.Term,
+		Leading: lead.Leading,
+		Alive:   s.node.Alive(),
+		Settled: s.hub.Stats().Settled,
+		Home:    map[string]string{},
 	}
 	if state.Settled {
 		if err := s.failure(r.Context()); err != nil {

@@ -147,7 +147,8 @@ func readDirectory(path string) (map[string]string, error) {
 	hashes := map[string]string{}
 	lines := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text))
 	for i, line := range strings.Split(lines, "\n") {
-		n, line := i+1, strings.TrimSpace(line)
+		n := i + 1
+		line := strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
 			continue
 		}

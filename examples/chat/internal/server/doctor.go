@@ -133,7 +133,8 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 		udp := true
 		for _, r := range m.Reasons {
 			udp = udp && r.Code != cluster.CodeDatagrams
-			area, level := "cluster", findingWarn
+			area := "cluster"
+			level := findingWarn
 			if r.Code == cluster.CodeClock {
 				area = "clock"
 			}
@@ -263,7 +264,8 @@ func (s *Server) examineSettings(d *doctor) {
 // examineFiles reports whether all servers see the same files, and how much room there is.
 func (s *Server) examineFiles(ctx context.Context, d *doctor) {
 	if err := s.proof.Check(ctx); err != nil {
-		level, remedy := findingFail, "let FileSettings of all servers name the same storage"
+		level := findingFail
+		remedy := "let FileSettings of all servers name the same storage"
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		if health.IsWarning(err) && s.files.Check(ctx) == nil { // Broken storage is also only a warning.

@@ -31,7 +31,8 @@ type trialEditor struct {
 }
 
 func (e trialEditor) Apply(ctx context.Context, edit inspect.Edit) (inspect.Outcome, error) {
-	old, preview := e.server.config.Get(), edit
+	old := e.server.config.Get()
+	preview := edit
 	preview.Save = false
 	out, err := e.Editor.Apply(ctx, preview)
 	if err != nil {

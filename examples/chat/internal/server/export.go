@@ -115,8 +115,9 @@ func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
 		if err != nil && !errors.Is(err, store.ErrNotFound) {
 			return nil, err
 		}
-		if err != nil || m.Seq == seq && export.Fingerprint(m) == anchor { // No earlier message is left, or it matches.
-			c.after, a.collected = seq, seq
+		if err != nil || (m.Seq == seq && export.Fingerprint(m) == anchor) { // No earlier message is left, or it matches.
+			c.after = seq
+			a.collected = seq
 			break
 		}
 	}

@@ -19,7 +19,13 @@ func (s *Server) openExtensions() (err error) {
 		return fmt.Errorf("there is no place for a temporary folder (%v): set TMPDIR to one that this process may write", settings.Cause(err))
 	}
 	s.extensions, err = mirror.New(mirror.Config{
-		Store: s.files, Cluster: s.node, Dir: s.extensionDir, MaxBundle: api.MaxBundle, MaxSize: api.MaxUnpacked, MaxFiles: api.MaxEntries, Logger: s.log,
+		Store:     s.files,
+		Cluster:   s.node,
+		Dir:       s.extensionDir,
+		MaxBundle: api.MaxBundle,
+		MaxSize:   api.MaxUnpacked,
+		MaxFiles:  api.MaxEntries,
+		Logger:    s.log,
 	})
 	return err
 }

@@ -31,7 +31,9 @@ func (s *Server) figures() Figures {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if runs, node, at, err := s.store.Heartbeat(ctx); err == nil && runs > 0 {
-			f.Heartbeats, f.HeartbeatNode, f.LastHeartbeat = runs, node, at
+			f.Heartbeats = runs
+			f.HeartbeatNode = node
+			f.LastHeartbeat = at
 		}
 	}
 	return f

@@ -66,7 +66,8 @@ func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) err
 					faults++
 				}
 				if faults < indexFaults {
-					unread, err = append(unread, f.Name), nil
+					unread = append(unread, f.Name)
+					err = nil
 				}
 			}
 			if err != nil {

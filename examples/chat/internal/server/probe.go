@@ -82,7 +82,8 @@ func probeSource(ctx context.Context, source string, timeout time.Duration) prob
 // streamingFromMaster returns the standbys that stream, unless all of them can be explained as a
 // cascade below a standby that receives nothing itself.
 func streamingFromMaster(probes []probe) (names []string) {
-	senders, hasRoot := 0, false
+	senders := 0
+	hasRoot := false
 	for _, p := range probes {
 		if p.err != nil || !p.standby {
 			continue

@@ -102,7 +102,12 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 	}
 	defer func() { logs.Close(err) }()
 	s := &Server{
-		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: logs.Logger, logs: logs,
+		config:  conf,
+		cfg:     *conf.Get(),
+		inUse:   inUse{cfg: conf.Get()},
+		opts:    opts,
+		log:     logs.Logger,
+		logs:    logs,
 		closing: make(chan struct{}),
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -79,7 +79,8 @@ func (t trial) ldap(context.Context) (err error) {
 }
 
 func (t trial) cluster(ctx context.Context) error {
-	old, next := t.old.ClusterSettings, t.next.ClusterSettings
+	old := t.old.ClusterSettings
+	next := t.next.ClusterSettings
 	if !next.Enable {
 		return nil
 	}

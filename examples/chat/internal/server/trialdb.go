@@ -25,7 +25,8 @@ import (
 // databases opens the databases as the start does, and examines each source that is new. The running
 // servers switch to it at once and create no tables there, so it must have them already.
 func (t trial) databases(ctx context.Context) error {
-	old, next := t.old.SqlSettings, t.next.SqlSettings
+	old := t.old.SqlSettings
+	next := t.next.SqlSettings
 	newMaster := old.DriverName != next.DriverName || old.DataSource != next.DataSource
 	if !newMaster && old.FollowMaster == next.FollowMaster && slices.Equal(old.DataSourceReplicas, next.DataSourceReplicas) &&
 		slices.Equal(old.DataSourceSearchReplicas, next.DataSourceSearchReplicas) {
@@ -66,7 +67,9 @@ func (t trial) databases(ctx context.Context) error {
 
 // tryMaster examines DataSource without the replicas, which must not stand in for a mistake.
 func (t trial) tryMaster(ctx context.Context, cfg dbrouter.Config) error {
-	cfg.FollowMaster, cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = false, nil, nil
+	cfg.FollowMaster = false
+	cfg.DataSourceReplicas = nil
+	cfg.DataSourceSearchReplicas = nil
 	db, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
 		return &databaseError{err}
@@ -126,8 +129,10 @@ func (t trial) examineMaster(ctx context.Context, db *dbrouter.Router) error {
 
 // examineReplica reads each table through a router that has no other replica.
 func (t trial) examineReplica(ctx context.Context, cfg dbrouter.Config, source string) error {
-	cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = []string{source}, nil
-	cfg.FollowMaster, cfg.OpenWithoutMaster = false, true
+	cfg.DataSourceReplicas = []string{source}
+	cfg.DataSourceSearchReplicas = nil
+	cfg.FollowMaster = false
+	cfg.OpenWithoutMaster = true
 	db, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
 		return err

@@ -30,14 +30,21 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		return fmt.Errorf("ClusterSettings: %w", err)
 	}
 	s.lead, err = election.New(election.Config{
-		Members: s.node, DB: master, NonCandidate: !work.RunScheduler, Logger: s.log,
+		Members:      s.node,
+		DB:           master,
+		NonCandidate: !work.RunScheduler,
+		Logger:       s.log,
 	})
 	if err != nil {
 		return err
 	}
 	s.work, err = jobs.New(jobs.Config{
-		DB: master, Leader: s.lead, Cluster: s.node, Logger: s.log,
-		NoWorkers: !work.RunJobs, NoScheduler: !work.RunScheduler,
+		DB:          master,
+		Leader:      s.lead,
+		Cluster:     s.node,
+		Logger:      s.log,
+		NoWorkers:   !work.RunJobs,
+		NoScheduler: !work.RunScheduler,
 	})
 	if err != nil {
 		return err
@@ -50,7 +57,10 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		return err
 	}
 	s.outbox, err = outbox.Open(ctx, outbox.Config{
-		DB: master, Hub: s.hub, Retention: time.Minute, Logger: s.log,
+		DB:        master,
+		Hub:       s.hub,
+		Retention: time.Minute,
+		Logger:    s.log,
 	})
 	if err != nil {
 		return err
@@ -60,7 +70,9 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		return err
 	}
 	s.proof, err = filestore.NewProof(filestore.ProofConfig{
-		Store: s.files, Cluster: s.node, Logger: s.log,
+		Store:   s.files,
+		Cluster: s.node,
+		Logger:  s.log,
 	})
 	if err != nil {
 		return err
@@ -74,9 +86,20 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	}
 	s.openSearch()
 	s.api, err = api.New(api.Deps{
-		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,
-		Outbox: s.outbox, Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
-		Limiter: s.limiter.current.Load, LDAP: directory, Search: s.search,
+		Config:     s.config.Get,
+		Access:     access,
+		Node:       s.node,
+		DB:         s.db,
+		Files:      s.files,
+		Hub:        s.hub,
+		Outbox:     s.outbox,
+		Extensions: s.extensions,
+		Log:        s.log,
+		Version:    Version,
+		Demo:       s.opts.Demo,
+		Limiter:    s.limiter.current.Load,
+		LDAP:       directory,
+		Search:     s.search,
 	})
 	if err != nil {
 		return err
@@ -104,10 +127,15 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		}
 	}
 	s.page, err = console.New(console.Config{
-		Parts: s.parts, Cards: s.cards(), Logs: s.logs.Console, Logger: s.log, EditSettings: true,
-		AllowActions: s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
-		ProtectData:  s.cfg.ServiceSettings.ConsoleProtectData,
-		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
+		Parts:           s.parts,
+		Cards:           s.cards(),
+		Logs:            s.logs.Console,
+		Logger:          s.log,
+		EditSettings:    true,
+		AllowActions:    s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
+		ProtectData:     s.cfg.ServiceSettings.ConsoleProtectData,
+		Authorize:       s.authorizeAdmin,
+		AuthorizeHealth: s.authorizeHealth,
 	})
 	if err == nil {
 		s.stretch(s.page)
@@ -125,20 +153,27 @@ func (s *Server) stretch(parts ...any) {
 // serve runs the parts and the HTTP server until ctx ends or one of them fails.
 func (s *Server) serve(ctx context.Context, listener net.Listener) error {
 	web := &http.Server{
-		Handler: s.handler(), ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: 64 << 10,
-		ReadTimeout: time.Duration(s.cfg.ServiceSettings.ReadTimeout) * time.Second,
-		IdleTimeout: time.Duration(s.cfg.ServiceSettings.IdleTimeout) * time.Second,
-		ErrorLog:    slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		Handler:           s.handler(),
+		ReadHeaderTimeout: 5 * time.Second,
+		MaxHeaderBytes:    64 << 10,
+		ReadTimeout:       time.Duration(s.cfg.ServiceSettings.ReadTimeout) * time.Second,
+		IdleTimeout:       time.Duration(s.cfg.ServiceSettings.IdleTimeout) * time.Second,
+		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 	web.RegisterOnShutdown(func() { close(s.closing) })
 	return nines.Run(ctx, nines.Config{
-		Server: web, Listener: listener, Parts: s.parts, ShutdownTimeout: 30 * time.Second,
+		Server:          web,
+		Listener:        listener,
+		Parts:           s.parts,
+		ShutdownTimeout: 30 * time.Second,
 	})
 }
 
 func (s *Server) nodeConfig(service net.Addr) cluster.Config {
 	cfg := s.cfg.ClusterSettings.NodeConfig()
-	cfg.Logger, cfg.Version, cfg.Schema = s.log, Version, Schema
+	cfg.Logger = s.log
+	cfg.Version = Version
+	cfg.Schema = Schema
 	if s.cfg.ClusterSettings.Enable {
 		cfg.Discovery, cfg.TLS, cfg.Network = cluster.SQLDiscovery(s.db.Master()), s.tls, s.opts.Network
 		cfg.SQLLinks = s.cfg.ClusterSettings.SQLLinks(s.db.Master())
@@ -151,10 +186,15 @@ func (s *Server) nodeConfig(service net.Addr) cluster.Config {
 
 func (s *Server) hubConfig(access *api.Access) wsfanout.Config {
 	cfg := wsfanout.Config{
-		Authenticate: access.Authenticate, Reauthorize: access.Reauthorize, Authorize: access.Authorize,
-		FillGap: access.FillGap, Logger: s.log, Node: s.nodeName(), Version: Version,
-		MaxConns:    s.cfg.ServiceSettings.MaxSockets,
-		MaxPresence: 5000, // above that, no user is shown as away
+		Authenticate: access.Authenticate,
+		Reauthorize:  access.Reauthorize,
+		Authorize:    access.Authorize,
+		FillGap:      access.FillGap,
+		Logger:       s.log,
+		Node:         s.nodeName(),
+		Version:      Version,
+		MaxConns:     s.cfg.ServiceSettings.MaxSockets,
+		MaxPresence:  5000, // above that, no user is shown as away
 		OnMessage: func(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error {
 			return s.api.OnMessage(ctx, c, topic, data) // the API is created after the hub
 		},
@@ -173,14 +213,21 @@ func (s *Server) hubConfig(access *api.Access) wsfanout.Config {
 // cards returns the server's additions to the console's standard cards.
 func (s *Server) cards() []console.Card {
 	cards := []console.Card{
-		{Name: "database", Check: s.checkDatabase, Actions: []console.Action{{
-			Name: "fail over", Run: s.failOver,
-			Ask: "part of the replica's address, or nothing for the most up-to-date replica",
-		}}},
+		{
+			Name:  "database",
+			Check: s.checkDatabase,
+			Actions: []console.Action{{
+				Name: "fail over",
+				Run:  s.failOver,
+				Ask:  "part of the replica's address, or nothing for the most up-to-date replica",
+			}},
+		},
 		console.Of("files", s.files.Stats, s.proof.Check),
 		s.extensionCard(),
 		console.Of("chat", s.figures, s.check, console.Action{
-			Name: "drain", Ask: "how long to keep serving while proxies notice (default 3s)", Run: s.drain,
+			Name: "drain",
+			Ask:  "how long to keep serving while proxies notice (default 3s)",
+			Run:  s.drain,
 		}).WithReadiness(console.Required),
 	}
 	if x := s.search; x != nil {

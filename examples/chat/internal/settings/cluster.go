@@ -63,16 +63,25 @@ func (c ClusterSettings) validateMembership(bad fault) {
 // NodeConfig returns the part of the node's configuration that needs no files or database.
 func (c ClusterSettings) NodeConfig() cluster.Config {
 	node := cluster.Config{
-		Single: !c.Enable, ClusterName: c.ClusterName, NodeName: c.NodeName, Zone: c.Zone,
+		Single:      !c.Enable,
+		ClusterName: c.ClusterName,
+		NodeName:    c.NodeName,
+		Zone:        c.Zone,
 	}
 	if c.Enable {
-		node.Keys, node.InsecureNoKeys = c.Keys(), !c.EnableGossipEncryption
-		node.InsecureSendPlaintext, node.InsecureAcceptPlaintext = c.Plaintext == "send", c.Plaintext == "accept"
+		node.Keys = c.Keys()
+		node.InsecureNoKeys = !c.EnableGossipEncryption
+		node.InsecureSendPlaintext = c.Plaintext == "send"
+		node.InsecureAcceptPlaintext = c.Plaintext == "accept"
 		//lint:ignore SA1019 With the port in BindAddr, seeds without a port would also be dialed on 8074.
 		node.BindAddr, node.GossipPort = c.GossipAddr()
-		node.AdvertiseAddr, node.OverrideHostname = c.AdvertiseAddress, c.OverrideHostname
-		node.NetworkInterface, node.UseHostname = c.NetworkInterface, !c.UseIPAddress
-		node.AdvertiseCIDRs, node.MinMembers, node.ForgetAfter = c.AdvertiseCIDRs, c.MinMembers, c.ForgetAfter
+		node.AdvertiseAddr = c.AdvertiseAddress
+		node.OverrideHostname = c.OverrideHostname
+		node.NetworkInterface = c.NetworkInterface
+		node.UseHostname = !c.UseIPAddress
+		node.AdvertiseCIDRs = c.AdvertiseCIDRs
+		node.MinMembers = c.MinMembers
+		node.ForgetAfter = c.ForgetAfter
 	}
 	return node
 }
@@ -96,13 +105,17 @@ func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
 		return nil, nil
 	}
 	t, err := cluster.LoadTLS(cluster.TLSFiles{
-		CertFile: c.TLSCertFile, KeyFile: c.TLSKeyFile, CAFile: c.TLSCAFile, Logger: log,
+		CertFile: c.TLSCertFile,
+		KeyFile:  c.TLSKeyFile,
+		CAFile:   c.TLSCAFile,
+		Logger:   log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("ClusterSettings.TLSCertFile, TLSKeyFile or TLSCAFile cannot be used (%w): "+
 			"give PEM files that this process may read", err)
 	}
-	t.Names, t.Optional = c.TLSNames, c.TLSOptional
+	t.Names = c.TLSNames
+	t.Optional = c.TLSOptional
 	return t, nil
 }
 

@@ -65,8 +65,9 @@ func (c *Config) logFile() logfile.Config {
 	name := unsafeInFileName.ReplaceAllString(cmp.Or(c.ClusterSettings.NodeName, host), "_")
 	l := c.LogSettings
 	return logfile.Config{
-		Path:      filepath.Join(cmp.Or(l.FileLocation, "logs"), "chat-"+name+".log"),
-		MaxSizeMB: cmp.Or(l.FileMaxSizeMB, 100), MaxBackups: cmp.Or(l.FileMaxBackups, 20),
+		Path:       filepath.Join(cmp.Or(l.FileLocation, "logs"), "chat-"+name+".log"),
+		MaxSizeMB:  cmp.Or(l.FileMaxSizeMB, 100),
+		MaxBackups: cmp.Or(l.FileMaxBackups, 20),
 		Notice: func(dropped int64) []byte {
 			var record bytes.Buffer
 			slog.New(newHandler(&record, l.FileJson, nil)).Warn("log records were dropped", "total", dropped)

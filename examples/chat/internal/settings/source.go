@@ -36,7 +36,10 @@ func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
 		return next.checkChange(store.Get())
 	}
 	store, err := src.open(config.Config[Config]{
-		Logger: log, WatchInterval: src.watch, Validate: validate, ValidateAccepted: (*Config).validateIgnored,
+		Logger:           log,
+		WatchInterval:    src.watch,
+		Validate:         validate,
+		ValidateAccepted: (*Config).validateIgnored,
 	})
 	return store, err
 }
@@ -53,7 +56,7 @@ func (src Source) Address() (url, token string, err error) {
 	if err != nil {
 		return "", "", fmt.Errorf("ServiceSettings.ListenAddress %q is not an address: write it as \"host:port\" or \":8065\"", s.ListenAddress)
 	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
 		host = "localhost"
 	}
 	return "http://" + net.JoinHostPort(host, port), s.AdminToken, nil
@@ -74,7 +77,9 @@ func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error)
 	}
 	defaults := Default()
 	cfg.Path, cfg.Default = src.Path, *cmp.Or(src.Default, &defaults)
-	cfg.Env, cfg.EnvPrefix, cfg.Accept = env, envPrefix, accepts
+	cfg.Env = env
+	cfg.EnvPrefix = envPrefix
+	cfg.Accept = accepts
 	cfg.ReadOnly = func(c *Config) bool { return c.ClusterSettings.ReadOnlyConfig }
 	return config.Open(context.Background(), cfg)
 }

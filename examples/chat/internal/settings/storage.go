@@ -67,7 +67,8 @@ func (f *FileSettings) validateS3(bad fault) {
 			`write it as "host" or "host:port", without https://; AmazonS3SSL turns TLS on and off`)
 	}
 	if (f.AmazonS3AccessKeyId == "") != (f.AmazonS3SecretAccessKey == "") {
-		missing, there := "AmazonS3SecretAccessKey", "AmazonS3AccessKeyId"
+		missing := "AmazonS3SecretAccessKey"
+		there := "AmazonS3AccessKeyId"
 		if f.AmazonS3AccessKeyId == "" {
 			missing, there = there, missing
 		}
@@ -87,12 +88,22 @@ func (f *FileSettings) validateS3(bad fault) {
 // exports returns the settings of the dedicated export store, under the names without the prefix.
 func (f *FileSettings) exports() *FileSettings {
 	return &FileSettings{
-		DriverName: f.ExportDriverName, Directory: f.ExportDirectory, MaxFileSize: 1,
-		AmazonS3AccessKeyId: f.ExportAmazonS3AccessKeyId, AmazonS3SecretAccessKey: f.ExportAmazonS3SecretAccessKey,
-		AmazonS3Bucket: f.ExportAmazonS3Bucket, AmazonS3PathPrefix: f.ExportAmazonS3PathPrefix, AmazonS3Region: f.ExportAmazonS3Region,
-		AmazonS3Endpoint: f.ExportAmazonS3Endpoint, AmazonS3SSL: f.ExportAmazonS3SSL, AmazonS3SignV2: f.ExportAmazonS3SignV2,
-		AmazonS3SSE: f.ExportAmazonS3SSE, AmazonS3Trace: f.ExportAmazonS3Trace, AmazonS3StorageClass: f.ExportAmazonS3StorageClass,
-		AmazonS3RequestTimeoutMilliseconds: f.ExportAmazonS3RequestTimeoutMilliseconds, AmazonS3UploadPartSizeBytes: f.ExportAmazonS3UploadPartSizeBytes,
+		DriverName:                         f.ExportDriverName,
+		Directory:                          f.ExportDirectory,
+		MaxFileSize:                        1,
+		AmazonS3AccessKeyId:                f.ExportAmazonS3AccessKeyId,
+		AmazonS3SecretAccessKey:            f.ExportAmazonS3SecretAccessKey,
+		AmazonS3Bucket:                     f.ExportAmazonS3Bucket,
+		AmazonS3PathPrefix:                 f.ExportAmazonS3PathPrefix,
+		AmazonS3Region:                     f.ExportAmazonS3Region,
+		AmazonS3Endpoint:                   f.ExportAmazonS3Endpoint,
+		AmazonS3SSL:                        f.ExportAmazonS3SSL,
+		AmazonS3SignV2:                     f.ExportAmazonS3SignV2,
+		AmazonS3SSE:                        f.ExportAmazonS3SSE,
+		AmazonS3Trace:                      f.ExportAmazonS3Trace,
+		AmazonS3StorageClass:               f.ExportAmazonS3StorageClass,
+		AmazonS3RequestTimeoutMilliseconds: f.ExportAmazonS3RequestTimeoutMilliseconds,
+		AmazonS3UploadPartSizeBytes:        f.ExportAmazonS3UploadPartSizeBytes,
 	}
 }
 
@@ -143,7 +154,8 @@ func (f *FileSettings) OpenExports(ctx context.Context, files *filestore.Store, 
 // be empty.
 func (src Source) OpenFiles(ctx context.Context, log *slog.Logger, readOnly bool) (*filestore.Store, error) {
 	settings, err := src.open(config.Config[Config]{
-		Logger: log, Validate: func(c *Config) error { return c.FileSettings.Validate() },
+		Logger:   log,
+		Validate: func(c *Config) error { return c.FileSettings.Validate() },
 	})
 	if err != nil {
 		return nil, err
@@ -166,10 +178,18 @@ func (f *FileSettings) open(ctx context.Context, log *slog.Logger, readOnly bool
 		return s, err
 	}
 	cfg := s3store.Config{
-		Bucket: f.AmazonS3Bucket, Prefix: strings.Trim(f.AmazonS3PathPrefix, "/"), Endpoint: f.AmazonS3Endpoint, Region: f.AmazonS3Region,
-		AccessKey: f.AmazonS3AccessKeyId, SecretKey: f.AmazonS3SecretAccessKey, NoTLS: !f.AmazonS3SSL, SignV2: f.AmazonS3SignV2,
-		StorageClass: f.AmazonS3StorageClass, PartSize: f.AmazonS3UploadPartSizeBytes,
-		RequestTimeout: time.Duration(f.AmazonS3RequestTimeoutMilliseconds) * time.Millisecond, Logger: log,
+		Bucket:         f.AmazonS3Bucket,
+		Prefix:         strings.Trim(f.AmazonS3PathPrefix, "/"),
+		Endpoint:       f.AmazonS3Endpoint,
+		Region:         f.AmazonS3Region,
+		AccessKey:      f.AmazonS3AccessKeyId,
+		SecretKey:      f.AmazonS3SecretAccessKey,
+		NoTLS:          !f.AmazonS3SSL,
+		SignV2:         f.AmazonS3SignV2,
+		StorageClass:   f.AmazonS3StorageClass,
+		PartSize:       f.AmazonS3UploadPartSizeBytes,
+		RequestTimeout: time.Duration(f.AmazonS3RequestTimeoutMilliseconds) * time.Millisecond,
+		Logger:         log,
 	}
 	if f.AmazonS3SSE {
 		cfg.SSE = "s3"

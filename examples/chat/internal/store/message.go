@@ -56,7 +56,8 @@ func (s *Store) AddMessage(
 	if err != nil {
 		return Message{}, false, err
 	}
-	m.Seq, m.At = stored.Seq, stored.At
+	m.Seq = stored.Seq
+	m.At = stored.At
 	if m != stored {
 		return Message{}, false, ErrConflict
 	}
@@ -99,12 +100,17 @@ func (s *Store) Newest(ctx context.Context, room string, limit int) ([]Message, 
 // one, or the newest when both are 0.
 func (s *Store) Messages(ctx context.Context, room string, before, after int64, limit int) ([]Message, error) {
 	list := []Message{}
-	where, order, args := "", "DESC", []any{room}
+	where := ""
+	order := "DESC"
+	args := []any{room}
 	switch {
 	case after > 0:
-		where, order, args = " AND seq>?", "ASC", append(args, after)
+		where = " AND seq>?"
+		order = "ASC"
+		args = append(args, after)
 	case before > 0:
-		where, args = " AND seq<?", append(args, before)
+		where = " AND seq<?"
+		args = append(args, before)
 	}
 	query := `SELECT ` + columns + ` FROM chat_messages WHERE room=?` + where + ` ORDER BY seq ` + order + ` LIMIT ?`
 	err := s.db.Replica().SelectContext(ctx, &list, s.db.Master().Rebind(query), append(args, limit)...)

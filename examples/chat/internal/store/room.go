@@ -58,7 +58,8 @@ const directPrefix = "dm-"
 // Rooms lists the rooms of a user: the oldest first, then the direct ones, those in which was
 // talked last first.
 func (s *Store) Rooms(ctx context.Context, user string) ([]Listed, error) {
-	rooms, directs := []Listed{}, []Listed{}
+	rooms := []Listed{}
+	directs := []Listed{}
 	const state = `COALESCE((SELECT k.seq FROM chat_reads k WHERE k.room=r.id AND k.user_name=?), (SELECT u.seen FROM chat_users u WHERE u.name=?), 0) AS read_seq,
 		COALESCE((SELECT MAX(m.seq) FROM chat_messages m WHERE m.room=r.id), 0) AS last_seq`
 	replica, m := s.db.Replica(), s.db.Master()

@@ -39,7 +39,7 @@ func (s *Store) User(ctx context.Context, name string) (User, error) {
 	m := s.db.Master()
 	query := `SELECT id, name, password FROM chat_users WHERE ` + s.nameColumn(name) + `=?`
 	err := m.GetContext(ctx, &u, m.Rebind(query), name)
-	if errors.Is(err, sql.ErrNoRows) || err == nil && u.Name != name { // MySQL ignores accents.
+	if errors.Is(err, sql.ErrNoRows) || (err == nil && u.Name != name) { // MySQL ignores accents.
 		return User{}, ErrNotFound
 	}
 	return u, err

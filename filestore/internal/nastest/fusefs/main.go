@@ -47,7 +47,9 @@ func main() {
 	}
 	responses, input := io.Pipe()
 	m := &mount{
-		source: os.Args[1], frozen: must(time.ParseDuration(os.Args[4])), cache: map[string]copied{},
+		source: os.Args[1],
+		frozen: must(time.ParseDuration(os.Args[4])),
+		cache:  map[string]copied{},
 		hooked: os.Args[2] + ".hooked",
 		test: rpc.NewClient(struct {
 			io.Reader
@@ -63,8 +65,10 @@ func main() {
 	data.RootNode = root
 	cache := must(time.ParseDuration(os.Args[3]))
 	server := must(fs.Mount(os.Args[2], root, &fs.Options{
-		AttrTimeout: &cache, EntryTimeout: &cache, NegativeTimeout: &cache,
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: "nastest", Name: "nastest"},
+		AttrTimeout:     &cache,
+		EntryTimeout:    &cache,
+		NegativeTimeout: &cache,
+		MountOptions:    fuse.MountOptions{DirectMountStrict: true, FsName: "nastest", Name: "nastest"},
 	}))
 	if err := m.test.Call("NAS.Mounted", true, new(bool)); err != nil {
 		log.Fatal(err)

@@ -48,7 +48,8 @@ func Health(parts []any) http.Handler {
 		}
 
 		check := readiness.Check{Name: role, Effect: readiness.EffectOf(role), Run: checker.Check}
-		if seen[role]++; seen[role] > 1 {
+		seen[role]++
+		if seen[role] > 1 {
 			check.Name = fmt.Sprint(role, " ", seen[role])
 		}
 		checks = append(checks, check)

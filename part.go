@@ -71,7 +71,8 @@ func newPart(name string, value any) (*part, error) {
 	case func(context.Context) error:
 		p.run = value
 	default:
-		if p.close = closeFunc(value); p.close == nil {
+		p.close = closeFunc(value)
+		if p.close == nil {
 			return nil, fmt.Errorf("nines: %s is not a Service, a func(context.Context) error "+
 				"or an io.Closer: leave it out", p.name)
 		}

@@ -127,7 +127,8 @@ func (t *flagTable) get(name string) (value string, remaining time.Duration, ok 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.flags[name]
-	if remaining = f.expires - t.clock(); f.version == 0 || remaining <= 0 {
+	remaining = f.expires - t.clock()
+	if f.version == 0 || remaining <= 0 {
 		return "", 0, false
 	}
 	return f.value, remaining, true

@@ -118,7 +118,8 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 		}
 	}
 	resp, err = j.sendJoinQuery(ctx, dialTimeout, addr, joinQuery{ID: j.roster.selfID()}, nil)
-	if known = err == nil && membership.Present(resp.Fate); known {
+	known = err == nil && membership.Present(resp.Fate)
+	if known {
 		j.flags.merge(resp.Flags)
 	}
 	return known, nil
@@ -197,7 +198,8 @@ func (j *joiner) answerJoinQuery(q joinQuery) joinResponse {
 	j.roster.mu.Lock()
 	defer j.roster.mu.Unlock()
 	resp := joinResponse{ID: j.roster.id, Highest: highestID(j.roster.table, time.Now()), Now: time.Now().UnixMilli(), Version: j.cfg.Version}
-	if resp.Fate = j.roster.table.Get(q.ID).State; resp.Fate == FateDead {
+	resp.Fate = j.roster.table.Get(q.ID).State
+	if resp.Fate == FateDead {
 		// The sender is evidently running, and one of an earlier release would exit on "dead".
 		resp.Fate = FateFailed
 	}

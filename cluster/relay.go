@@ -230,7 +230,8 @@ func (r *relayer) serve(from net.Conn) {
 		refuse(relayDialFailed)
 		return
 	}
-	if raw = r.transport.Track(raw); raw == nil {
+	raw = r.transport.Track(raw)
+	if raw == nil {
 		return
 	}
 	defer raw.Close()

@@ -64,7 +64,8 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 			written = true
 			next = time.After(control.ExchangeInterval)
 		case written:
-			if written = r.withdraw(ctx) != nil; written {
+			written = r.withdraw(ctx) != nil
+			if written {
 				next = time.After(maxRetryInterval)
 			}
 		}

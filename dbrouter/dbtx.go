@@ -116,7 +116,8 @@ func (tx *handleTx) finish() {
 	if tx.failed != nil {
 		tx.c.bound = false // a sql.Conn takes a new connection for its next call
 	}
-	if tx.c.tx = nil; !tx.readOnly {
+	tx.c.tx = nil
+	if !tx.readOnly {
 		tx.c.noteWrite()
 	} else if tx.session != nil && tx.c.source != nil {
 		tx.session.noteRead(tx.c.source)

@@ -302,7 +302,8 @@ func (r *Router) discoverMaster(d *discovery) {
 				current.writable = false
 			}
 			var done bool
-			if adopted, done = r.evaluateCandidates(t, lastKnown, current, redialed, others, &conflict); done {
+			adopted, done = r.evaluateCandidates(t, lastKnown, current, redialed, others, &conflict)
+			if done {
 				return
 			}
 			d.vacancy.update(current, redialed, others)

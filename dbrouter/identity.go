@@ -87,7 +87,8 @@ func (ss *serverSet) count(server string, delta int) {
 	}
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if ss.conns[server] += delta; ss.conns[server] == 0 {
+	ss.conns[server] += delta
+	if ss.conns[server] == 0 {
 		delete(ss.conns, server)
 	}
 	ss.updateLocked()
@@ -173,7 +174,8 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 	if v.lacksPosition() && need.asOf == 0 {
 		return g.server, nil
 	}
-	if server = g.server; server == "" {
+	server = g.server
+	if server == "" {
 		id, err := s.prober.Identify(ctx, g.conn, sqlconn.DialTimeout)
 		if err != nil {
 			return "", err
@@ -203,7 +205,8 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 	if err != nil {
 		return "", err
 	}
-	if v = r.verifyPosition(ctx, t, s, rep); v.minPos == nil || need.byTime || !v.minPos.Covers(need.pos) {
+	v = r.verifyPosition(ctx, t, s, rep)
+	if v.minPos == nil || need.byTime || !v.minPos.Covers(need.pos) {
 		return "", errBehind
 	}
 	return server, nil

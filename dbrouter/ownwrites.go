@@ -207,7 +207,8 @@ func (c *readCall) requireOwnWrites(ctx context.Context) {
 	if current && c.s.satisfies(c.need) {
 		return
 	}
-	if c.s = c.replicaWithOwnWrites(ctx, count, current); c.s == nil {
+	c.s = c.replicaWithOwnWrites(ctx, count, current)
+	if c.s == nil {
 		c.s = c.t.master
 		r.sessionReads.master.Add(1)
 	}
@@ -236,7 +237,8 @@ func (c *readCall) replicaWithOwnWrites(ctx context.Context, count uint64, curre
 	}
 	s := c.rd.caughtUpReplica(t, c.need, c.tried)
 	if s == nil && !c.need.byTime {
-		if s = c.rd.awaitReplica(ctx, t, c.need, c.tried); s != nil {
+		s = c.rd.awaitReplica(ctx, t, c.need, c.tried)
+		if s != nil {
 			r.sessionReads.waited.Add(1)
 		}
 	}

@@ -124,7 +124,8 @@ func (r *Router) abandon(old *topology, renamed bool) {
 		if r.ctx.Err() != nil || (err != nil && err.Error() == poolClosedText) {
 			return
 		}
-		if misses++; !down {
+		misses++
+		if !down {
 			misses = 0
 		}
 		if misses == s.maxTimeouts() || (renamed && dialect.PoolerLostServer(err)) {

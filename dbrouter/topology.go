@@ -102,7 +102,8 @@ func newTopology(cfg *Config, l layout, old *topology, master *source) (*topolog
 		}
 		return s
 	}
-	if t.master = master; master == nil {
+	t.master = master
+	if master == nil {
 		t.master = open(roleMaster, "DataSource", l.master)
 	}
 	t.read = t.master
@@ -243,7 +244,8 @@ func weightedRing(list []*source) []*source {
 	for i := range r {
 		best := 0
 		for j := range list {
-			if credit[j] += weights[j]; credit[j] > credit[best] {
+			credit[j] += weights[j]
+			if credit[j] > credit[best] {
 				best = j
 			}
 		}

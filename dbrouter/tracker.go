@@ -264,7 +264,8 @@ func (tr *tracker) chooseSlow(ctx context.Context, rd *Reader, t *topology, trie
 	}
 	s := rd.caughtUpReplica(t, need, tried)
 	if s == nil && hasPosition {
-		if s = rd.awaitReplica(ctx, t, need, tried); s != nil {
+		s = rd.awaitReplica(ctx, t, need, tried)
+		if s != nil {
 			tr.r.sessionReads.waited.Add(1)
 		}
 	}

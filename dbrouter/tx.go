@@ -62,7 +62,8 @@ func (r *Router) retryTx(ctx context.Context, x transaction) error {
 		case err == nil || fault == FaultNone || ctx.Err() != nil:
 			return err
 		case fault == FaultRetry:
-			if n++; n == txTries {
+			n++
+			if n == txTries {
 				return err
 			}
 			if backoff.Sleep(ctx, backoff.Delay(n-1, 2*time.Millisecond, 200*time.Millisecond)) != nil {

@@ -91,7 +91,8 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	} else if err := validName(name); err != nil {
 		bad("name", fmt.Sprintf("%q", name), err.Error())
 	}
-	if m.opts.TTL = cmp.Or(m.opts.TTL, defaultTTL); m.opts.TTL < minTTL || m.opts.TTL > maxTTL {
+	m.opts.TTL = cmp.Or(m.opts.TTL, defaultTTL)
+	if m.opts.TTL < minTTL || m.opts.TTL > maxTTL {
 		bad("TTL", m.opts.TTL, fmt.Sprintf("use %v to %v, or 0 for %v", minTTL, maxTTL, defaultTTL))
 	}
 	if m.opts.Owner == "" {
@@ -239,7 +240,8 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			return g, nil
 		}
 		if err != nil && lease.NoTable(err) {
-			if migrations++; migrations > 3 { // one failure may be the start of an outage
+			migrations++
+			if migrations > 3 { // one failure may be the start of an outage
 				err = cmp.Or(last, err)
 				m.noteAttempt(err)
 				return nil, err

@@ -75,7 +75,8 @@ func (e *Elector) preparing() (yes bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	s := e.unfenced
-	if yes = e.preparations > 0 && !e.preparedLocked(s); yes && s != nil {
+	yes = e.preparations > 0 && !e.preparedLocked(s)
+	if yes && s != nil {
 		err = s.prepareErr
 	}
 	return yes, err

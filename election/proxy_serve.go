@@ -48,7 +48,8 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from linkh
 	defer cancel(nil)
 	defer res.release()
 	var kind inflight.Kind
-	if res.classifier, kind = inflight.Classify(r); kind != inflight.Ordinary {
+	res.classifier, kind = inflight.Classify(r)
+	if kind != inflight.Ordinary {
 		res.uncount(0)
 	}
 	defer context.AfterFunc(s.ctx, func() {

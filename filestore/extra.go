@@ -20,7 +20,8 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 	more := true
 	var kept, listed int64 // objects of the source: those that the target has too, and all so far
 	advance := func() (err error) {
-		if source, err, more = next(); more && err == nil {
+		source, err, more = next()
+		if more && err == nil {
 			listed++
 		}
 		return (omissions{}).merge(err) // The copy reports omitted files.

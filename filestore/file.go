@@ -131,7 +131,8 @@ func (f *File) prepare(offset, length int64) (err error) {
 
 func (f *File) release() error {
 	r := f.r
-	if f.r = nil; r == nil {
+	f.r = nil
+	if r == nil {
 		return nil
 	}
 	return r.Close()

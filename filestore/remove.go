@@ -86,7 +86,8 @@ func (r *removal) pass(ctx context.Context) error {
 		case d.attempts == removeAttempts:
 			err = r.omitted.fail(ctx, r.s, o.Key, errStillListed)
 		case d.attempts > 0 || takeNew || isBelow(previous, o.Key):
-			if batch = append(batch, d); len(batch) == removeBatch {
+			batch = append(batch, d)
+			if len(batch) == removeBatch {
 				err = r.delete(ctx, batch)
 				batch = nil
 			}
@@ -121,7 +122,8 @@ func (r *removal) delete(ctx context.Context, batch []*deletion) error {
 		return r.s.end("remove", strings.TrimSuffix(r.prefix, "/"), err)
 	}
 	for _, d := range batch {
-		if d.attempts++; len(r.tried) < maxFailures {
+		d.attempts++
+		if len(r.tried) < maxFailures {
 			r.tried[d.Key] = d
 		}
 		if oneByOne {

@@ -31,7 +31,8 @@ type ZipOptions struct {
 // is read, the output is not a valid archive.
 func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptions) error {
 	prefix := ""
-	if dir = strings.TrimSuffix(dir, "/"); dir != "" {
+	dir = strings.TrimSuffix(dir, "/")
+	if dir != "" {
 		if err := s.begin(ctx, "zip", dir); err != nil {
 			return err
 		}

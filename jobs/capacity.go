@@ -22,7 +22,8 @@ func (r *statsReader) checkCapacity(ctx context.Context, s *snapshot) {
 		return
 	}
 	last := r.latest()
-	if s.connLimit = last.connLimit; s.connLimit == 0 {
+	s.connLimit = last.connLimit
+	if s.connLimit == 0 {
 		s.connLimit = r.store.Reports().ConnectionLimit(ctx)
 	}
 	workers := 0

@@ -46,7 +46,8 @@ func (f *floors) hides(j store.Claimed) bool {
 
 // advance records the result of a claim, and how long that took.
 func (f *floors) advance(req store.Claim, jobs []store.Claimed, took time.Duration) {
-	if f.used = req.Floors != nil; !f.used {
+	f.used = req.Floors != nil
+	if !f.used {
 		if slices.ContainsFunc(jobs, f.hides) {
 			f.missedAt = time.Now()
 		}

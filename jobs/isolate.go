@@ -56,7 +56,8 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 	if n.recent {
 		return true, nil
 	}
-	if c.suspectStarted, err = c.claimSuspect(suspects); !c.suspectStarted {
+	c.suspectStarted, err = c.claimSuspect(suspects)
+	if !c.suspectStarted {
 		c.notBefore = time.Now().Add(min(c.poll, time.Second))
 	}
 	return c.suspectStarted, err

@@ -167,7 +167,8 @@ func truncateText(s string, n int) string {
 		if c == 0 || c == utf8.RuneError {
 			c = '?'
 		}
-		if size += utf8.RuneLen(c); size > n {
+		size += utf8.RuneLen(c)
+		if size > n {
 			break
 		}
 		b = append(b, c)

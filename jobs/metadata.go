@@ -29,7 +29,8 @@ func (m Metadata) With(entries map[string]string) Metadata {
 		all = map[string]string{}
 	}
 	for key, value := range entries {
-		if all[key] = value; !utf8.ValidString(key) || !utf8.ValidString(value) {
+		all[key] = value
+		if !utf8.ValidString(key) || !utf8.ValidString(value) {
 			m.err = fmt.Errorf("entry %q is not valid UTF-8: encode binary data", key)
 		}
 	}

@@ -109,7 +109,8 @@ func (r *Runner) SetConcurrency(queue string, n int) error {
 		return fmt.Errorf("jobs: set the concurrency of queue %q: %w", queue, err)
 	}
 	r.workers.change(func(v *workerView) {
-		if v.limits[queue] = n; n == 0 {
+		v.limits[queue] = n
+		if n == 0 {
 			delete(v.limits, queue)
 		}
 	})

@@ -87,7 +87,8 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 		if err == nil {
 			locked, left := r.settle(runCtx, group, outcomes)
 			postponed = append(postponed, locked...)
-			if groups[0] = left; len(left) == 0 {
+			groups[0] = left
+			if len(left) == 0 {
 				groups = groups[1:]
 			}
 			retries = 0

@@ -90,7 +90,8 @@ func (r *statsReader) refresh(ctx context.Context) (time.Duration, error) {
 func (r *statsReader) findOldSnapshot(ctx context.Context, s *snapshot) {
 	if r.dialect == dialect.MySQL {
 		last := r.latest()
-		if s.slowSnapshot, s.snapshotSought = last.slowSnapshot, cmp.Or(last.snapshotSought, s.at); s.at.Sub(s.snapshotSought) < time.Minute {
+		s.slowSnapshot, s.snapshotSought = last.slowSnapshot, cmp.Or(last.snapshotSought, s.at)
+		if s.at.Sub(s.snapshotSought) < time.Minute {
 			return
 		}
 		s.snapshotSought = s.at

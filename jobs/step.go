@@ -166,7 +166,8 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 				return err
 			}
 			rotation := c.rotations[queue]
-			if again = n == 0 && rotation.more; n == 0 && !again && !rotation.probed {
+			again = n == 0 && rotation.more
+			if n == 0 && !again && !rotation.probed {
 				rotation.probedAt = time.Time{}
 				again = true // a worker may have released a tenant's job
 			}

@@ -42,7 +42,8 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 		c.rotations[queue] = r
 	}
 	_, enqueued := c.tenantQueues.Load(queue)
-	if r.probed = r.resumed || enqueued || time.Since(r.probedAt) >= c.poll; !r.probed {
+	r.probed = r.resumed || enqueued || time.Since(r.probedAt) >= c.poll
+	if !r.probed {
 		jobs, err := c.claim(c.request(queue, store.Turn{}, limit))
 		return len(jobs), err
 	}

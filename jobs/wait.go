@@ -34,7 +34,8 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 		if err == nil && j.State == store.Done {
 			j, err = r.store.Reports().Get(ctx, id)
 		}
-		if createdUS = cmp.Or(createdUS, j.CreatedUS); err == nil && j.CreatedUS != createdUS {
+		createdUS = cmp.Or(createdUS, j.CreatedUS)
+		if err == nil && j.CreatedUS != createdUS {
 			err = ErrNotFound // a failover has lost the job, and another has its ID
 		}
 		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.dialect, err)

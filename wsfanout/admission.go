@@ -69,7 +69,8 @@ func (c *connCounts) release(kind, key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := [2]string{kind, key}
-	if c.counts[k]--; c.counts[k] == 0 {
+	c.counts[k]--
+	if c.counts[k] == 0 {
 		delete(c.counts, k)
 	}
 }

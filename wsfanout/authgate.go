@@ -47,7 +47,8 @@ func (w *authWaiter) moveTo(queue *list.List) {
 	if w.queue != nil {
 		w.queue.Remove(w.place)
 	}
-	if w.queue = queue; queue != nil {
+	w.queue = queue
+	if queue != nil {
 		w.place = queue.PushBack(w)
 	}
 }

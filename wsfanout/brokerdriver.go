@@ -185,7 +185,8 @@ func (bs *brokerShard) call(ctx context.Context, a *relay.Request) {
 	case relay.Tail:
 		r.Log, r.Err = relayLog(b.Last(ctx, topic))
 	case relay.Append:
-		if r = appendBatch(ctx, b, a); errors.Is(r.Err, ErrMoved) {
+		r = appendBatch(ctx, b, a)
+		if errors.Is(r.Err, ErrMoved) {
 			r.Err = relay.ErrMoved
 		}
 	}

@@ -253,7 +253,8 @@ func (c *Conn) sendDirect(data []byte) (wait func(context.Context) error, err er
 	f := sock.Text(frame.WithData(frame.Server{Type: frame.Direct}, data))
 	try := func() (held bool, err error) {
 		c.hub.delivery.WithLock(func() {
-			if held = c.out.Held && !c.sock.Closing(); !held && !c.sock.Send(f) {
+			held = c.out.Held && !c.sock.Closing()
+			if !held && !c.sock.Send(f) {
 				err = ErrNoConn
 			}
 		})
@@ -373,13 +374,16 @@ func (c *Conn) register() (refusal, bool) {
 		},
 	}))
 	h.delivery.WithLock(func() {
-		if refused = (!c.stays && !h.admission.accepts()) || c.authStart < h.revoker.lostAt; refused {
+		refused = (!c.stays && !h.admission.accepts()) || c.authStart < h.revoker.lostAt
+		if refused {
 			return
 		}
-		if revoked = h.revoker.revoked.matches(c.identity, c.authStart); revoked {
+		revoked = h.revoker.revoked.matches(c.identity, c.authStart)
+		if revoked {
 			return
 		}
-		if old, added = h.delivery.conns.addLocked(c); added && c.kind != inProcess {
+		old, added = h.delivery.conns.addLocked(c)
+		if added && c.kind != inProcess {
 			c.sock.Send(hello) // the lock ensures that hello is the first frame
 		}
 	})

@@ -73,7 +73,8 @@ func (c *Config) authenticateToken(ctx context.Context, r *http.Request, token s
 // openGateway is open for a socket that has been through authenticateGateway.
 func (ch *connHandler) openGateway(ctx, values context.Context) {
 	first := ch.gateway.first
-	if ch.gateway.first = nil; first == nil {
+	ch.gateway.first = nil
+	if first == nil {
 		return
 	}
 	ch.open(ctx, values)

@@ -217,13 +217,15 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 		refreshed := c.refreshed.Load()
 		for i := range all {
 			w := &all[i]
-			if w.err = c.authorize(ctx, c.Identity(), w.topic); w.err == nil {
+			w.err = c.authorize(ctx, c.Identity(), w.topic)
+			if w.err == nil {
 				w.opts = c.hub.cfg.optionsOf(w.topic)
 			}
 		}
 		c.findRecentStarts(ctx, all, f.Last)
 		c.hub.delivery.WithLock(func() {
-			if attached = refreshed == c.refreshed.Load(); attached {
+			attached = refreshed == c.refreshed.Load()
+			if attached {
 				for i := range all {
 					c.attachOrDenyLocked(&all[i], f.Ref)
 				}

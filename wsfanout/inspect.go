@@ -76,7 +76,8 @@ func scan[K comparable, V any](d *localConns, m map[K]V, visit func(K, V)) {
 			for i := 0; more && i < scanStep; i++ {
 				var k K
 				var v V
-				if k, v, more = next(); more {
+				k, v, more = next()
+				if more {
 					visit(k, v)
 				}
 			}

@@ -165,7 +165,8 @@ func (l *link) assemble(piece []byte) ([]byte, error) {
 		l.pieces = nil
 		return nil, nil
 	}
-	if l.pieces = append(l.pieces, piece[n+m:]...); uint64(len(l.pieces)) < size {
+	l.pieces = append(l.pieces, piece[n+m:]...)
+	if uint64(len(l.pieces)) < size {
 		return nil, nil
 	}
 	whole := l.pieces

@@ -106,7 +106,8 @@ func (h *Hub) PublishBatch(ctx context.Context, batch []Publication) ([]PublishR
 	results := make([]PublishResult, len(batch))
 	var first error
 	for i := range calls {
-		if results[i] = calls[i].result; results[i].Err != nil && first == nil {
+		results[i] = calls[i].result
+		if results[i].Err != nil && first == nil {
 			first = fmt.Errorf("message %d of the batch: %w", i, results[i].Err)
 		}
 	}

@@ -243,7 +243,8 @@ func (s *shard) ackLocked(a *home.Ack, count *counters) {
 // endLocked records the result of a call, frees its share of the window and notifies its waiter.
 func (s *shard) endLocked(c *publishCall, result PublishResult) {
 	delete(s.waiting, c.handle)
-	if s.window -= c.weight; s.windowOpen != nil && s.window <= shardWindow*3/4 {
+	s.window -= c.weight
+	if s.windowOpen != nil && s.window <= shardWindow*3/4 {
 		close(s.windowOpen)
 		s.windowOpen = nil
 	}

@@ -25,7 +25,8 @@ func clientKey(user, client string) string { return strconv.Quote(user) + client
 func (r *connRegistry) addLocked(c *Conn) (older *Conn, added bool) {
 	if c.clientKey != "" {
 		if v, ok := r.byClient.Load(c.clientKey); ok {
-			if older = v.(*Conn); older.number > c.number {
+			older = v.(*Conn)
+			if older.number > c.number {
 				return nil, false
 			}
 		}

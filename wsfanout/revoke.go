@@ -66,7 +66,8 @@ func (r *revocationLog) add(v *revocation, now time.Duration) bool {
 		*list = (*list)[1:]
 		delete(r.ids, old.ID)
 		if list == &r.closes {
-			if r.byUser[old.User] = r.byUser[old.User][1:]; len(r.byUser[old.User]) == 0 {
+			r.byUser[old.User] = r.byUser[old.User][1:]
+			if len(r.byUser[old.User]) == 0 {
 				delete(r.byUser, old.User)
 			}
 		}

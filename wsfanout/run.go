@@ -157,7 +157,8 @@ func (h *Hub) followLatency() (changed bool) {
 		return false
 	}
 	hello, t := h.cfg.timeouts.hello+2*node.Slack(), h.proto.peers.timeouts
-	if changed = hello != t.hello; changed { // only this goroutine writes it
+	changed = hello != t.hello
+	if changed { // only this goroutine writes it
 		h.proto.mu.Lock()
 		defer h.proto.mu.Unlock()
 		t.hello = hello

@@ -192,7 +192,8 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 	}
 	var err error
 	ch.number, err = strconv.ParseUint(q.Get("count"), 10, countBits)
-	if ch.client = strings.Clone(q.Get("client")); ch.client != "" && (err != nil || len(ch.client) > maxClientIDBytes) {
+	ch.client = strings.Clone(q.Get("client"))
+	if ch.client != "" && (err != nil || len(ch.client) > maxClientIDBytes) {
 		ch.logRefusal(refusedClientID)
 		http.Error(w, refusedClientID.cause, http.StatusBadRequest)
 		return false

@@ -144,7 +144,8 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 	}
 	var plain *eventSourceState
 	if ch.kind == version1 {
-		if plain = ch.beginEventSource(w, r, q); plain == nil {
+		plain = ch.beginEventSource(w, r, q)
+		if plain == nil {
 			return
 		}
 	}
@@ -217,7 +218,8 @@ func (ch *connHandler) writeStream(w http.ResponseWriter, r *http.Request, b []b
 		if err != nil {
 			return
 		}
-		if b = b[:0]; cap(b) > 4<<10 {
+		b = b[:0]
+		if cap(b) > 4<<10 {
 			b = nil
 		}
 		for _, f := range frames {

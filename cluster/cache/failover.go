@@ -78,7 +78,8 @@ func (r *recentServers) changed(server string) bool {
 	changed := !known
 	delete(r.ages, server)
 	for other := range r.ages {
-		if r.ages[other]++; r.ages[other] == serverMemory {
+		r.ages[other]++
+		if r.ages[other] == serverMemory {
 			delete(r.ages, other)
 			changed = changed || r.returned
 		}

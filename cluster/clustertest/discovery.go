@@ -100,7 +100,8 @@ func (b *memTable) ExchangeReports(ctx context.Context, name string, own serving
 			b.reports[own.ID] = report{own, name, time.Now()}
 		}
 		for _, r := range b.reports {
-			if r.Age = time.Since(r.written); r.cluster == name && r.Age < serving.RowValidity {
+			r.Age = time.Since(r.written)
+			if r.cluster == name && r.Age < serving.RowValidity {
 				rows = append(rows, r.Row)
 			}
 		}

@@ -103,7 +103,8 @@ func (h *Host) bindLocked(network, addr string, taken func(uint16) bool) (uint16
 
 func (n *Network) portLocked() uint16 {
 	p := n.nextPort
-	if n.nextPort++; n.nextPort == 0 {
+	n.nextPort++
+	if n.nextPort == 0 {
 		n.nextPort = firstPort
 	}
 	return p

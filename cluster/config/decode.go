@@ -72,7 +72,8 @@ func blank(text []byte) bool {
 // a secret in them.
 func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 	d := &document{Values: map[string]json.RawMessage{}}
-	if d.blank = blank(text); d.blank {
+	d.blank = blank(text)
+	if d.blank {
 		return d, nil
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))

@@ -179,7 +179,8 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 // unused reports whether the setting, or a section around it, says that it has no effect.
 func (s *setting) unused(v reflect.Value) bool {
 	for _, i := range s.index {
-		if v = v.Field(i); !v.CanInterface() || (v.Kind() == reflect.Pointer && v.IsNil()) {
+		v = v.Field(i)
+		if !v.CanInterface() || (v.Kind() == reflect.Pointer && v.IsNil()) {
 			continue
 		}
 		if u, ok := v.Interface().(interface{ Unused() bool }); ok && u.Unused() {

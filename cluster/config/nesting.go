@@ -27,7 +27,8 @@ func checkDepth(text []byte, depth int) error {
 		case c == '}' || c == ']':
 			depth--
 		case c == '{' || c == '[':
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				line := bytes.Count(text[:i], []byte("\n")) + 1
 				column := utf8.RuneCount(text[bytes.LastIndexByte(text[:i], '\n')+1:i]) + 1
 				return fmt.Errorf("objects and lists are nested more than %d levels deep (line %d, column %d): "+

@@ -128,7 +128,8 @@ func child(t reflect.Type, key string) (string, reflect.Type) {
 		typ := anyType
 		for _, f := range slices.Backward(reflect.VisibleFields(t)) {
 			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if name = cmp.Or(name, f.Name); !f.IsExported() || !strings.EqualFold(name, key) {
+			name = cmp.Or(name, f.Name)
+			if !f.IsExported() || !strings.EqualFold(name, key) {
 				continue
 			}
 			found = name

@@ -108,7 +108,8 @@ func standardCards(values []any) (cards []Card, lists map[string]map[string]insp
 		if card.Stats == nil && card.Check == nil && card.Actions == nil {
 			continue
 		}
-		if seen[role]++; seen[role] > 1 {
+		seen[role]++
+		if seen[role] > 1 {
 			card.Name = fmt.Sprint(role, " ", seen[role])
 		}
 		cards, lists[card.Name] = append(cards, card), inspectionOf(p).Lists

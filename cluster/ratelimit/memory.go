@@ -220,7 +220,8 @@ func (m *memory) settle(t token, keep bool) {
 	e := t.entry
 	if e.ownEnd == t.ownEnd {
 		e.pending -= oneIf(t.pending) * t.cost
-		if e.used -= oneIf(!keep) * t.cost; e.used == 0 {
+		e.used -= oneIf(!keep) * t.cost
+		if e.used == 0 {
 			e.ownEnd = 0 // the window begins with the first call that counts
 		}
 	}

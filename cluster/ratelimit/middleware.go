@@ -51,7 +51,8 @@ func remoteNetwork(r *http.Request) string {
 		}
 		addr = withPort.Addr()
 	}
-	if addr = addr.Unmap(); addr.Is4() {
+	addr = addr.Unmap()
+	if addr.Is4() {
 		return addr.String()
 	}
 	network, _ := addr.Prefix(64) // the length is valid

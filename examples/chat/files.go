@@ -70,7 +70,8 @@ func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []stri
 		if err != nil {
 			return nil, cli.ExitUsage, false
 		}
-		if args = flags.Args(); len(args) == 0 {
+		args = flags.Args()
+		if len(args) == 0 {
 			break
 		}
 		rest, args = append(rest, args[0]), args[1:]

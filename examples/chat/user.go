@@ -39,7 +39,8 @@ func listUsers(ctx context.Context, args []string, out io.Writer) int {
 		if _, err := c.Request(ctx, "users?after="+url.QueryEscape(after), nil, &page); err != nil {
 			return program.Failed(err)
 		}
-		if all = append(all, page...); len(page) < api.AccountPage {
+		all = append(all, page...)
+		if len(page) < api.AccountPage {
 			break
 		}
 	}

@@ -83,7 +83,8 @@ func object(key string, meta map[string]*string, p *container.BlobProperties) (o
 	}
 	all := url.Values{}
 	for name, text := range meta {
-		if name = strings.ToLower(name); name != metaOwn {
+		name = strings.ToLower(name)
+		if name != metaOwn {
 			all.Set(name, value(text))
 			continue
 		}

@@ -88,7 +88,8 @@ func (c *fileReader) Read(b []byte) (int, error) {
 	}
 	n := copy(b, c.rest)
 	c.rest = c.rest[n:]
-	if c.pos += int64(n); c.pos == c.end {
+	c.pos += int64(n)
+	if c.pos == c.end {
 		c.release()
 	}
 	return n, nil

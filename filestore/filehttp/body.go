@@ -80,7 +80,8 @@ func (b *body) openLocked() error {
 		length = b.spans[0].length
 		b.spans = b.spans[1:]
 	}
-	if b.section, b.err = b.file.Section(b.pos, length); b.err == nil {
+	b.section, b.err = b.file.Section(b.pos, length)
+	if b.err == nil {
 		b.end = b.pos + length
 	}
 	return b.err
@@ -174,7 +175,8 @@ type response struct {
 // omit Content-Length, and clients could not detect a truncated body.
 func (w *response) WriteHeader(status int) {
 	if status == http.StatusOK || status == http.StatusPartialContent {
-		if w.withheld = !w.head && w.body.begin(status) != nil; w.withheld {
+		w.withheld = !w.head && w.body.begin(status) != nil
+		if w.withheld {
 			return
 		}
 		if w.encoding != "" {

@@ -40,7 +40,8 @@ func headers(t *testing.T, s *filestore.Store) {
 		}},
 	} {
 		want := opts
-		if want.Filename = ""; opts.Filename != "" {
+		want.Filename = ""
+		if opts.Filename != "" {
 			want.ContentDisposition = filestore.Disposition(opts.Filename, false)
 		}
 		check := func(o filestore.Object, err error) {

@@ -126,7 +126,8 @@ type pieces struct {
 }
 
 func (p *pieces) Read(b []byte) (int, error) {
-	if p.odd = !p.odd; p.odd && p.empty {
+	p.odd = !p.odd
+	if p.odd && p.empty {
 		return 0, nil
 	}
 	n, err := p.r.Read(b[:min(len(b), p.max)])

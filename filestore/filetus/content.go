@@ -77,7 +77,8 @@ func (c *content) readPart(b []byte, offset int64) (n int, err error) {
 	if n, err = io.ReadFull(c.open, b); err != nil {
 		return n, fmt.Errorf("filetus: read %q: %v", part.Key, err) // It must not look like io.EOF.
 	}
-	if c.next = offset + int64(n); c.next == c.end {
+	c.next = offset + int64(n)
+	if c.next == c.end {
 		c.closePart()
 	}
 	return n, nil

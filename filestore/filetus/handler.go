@@ -74,7 +74,8 @@ func cors(origins []string) *tusd.CorsConfig {
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{ResponseWriter: w, request: r, base: h.base}
 	r = r.Clone(context.WithValue(r.Context(), exchangeKey{}, x))
-	if r.URL.Path = path.Base("/" + r.URL.Path); r.URL.Path == path.Base(h.base.Path) {
+	r.URL.Path = path.Base("/" + r.URL.Path)
+	if r.URL.Path == path.Base(h.base.Path) {
 		r.URL.Path = "/"
 	}
 	h.protocol.ServeHTTP(x, r)

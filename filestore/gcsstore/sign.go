@@ -72,7 +72,8 @@ func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.S
 			return nil, err
 		}
 		passive := o.ContentType == "" || o.ContentType == untyped || media.Present(o.ContentType, true).Inline
-		if inline = err == nil && passive && media.Present(kind, true).Inline; inline {
+		inline = err == nil && passive && media.Present(kind, true).Inline
+		if inline {
 			query.Set("generation", o.Version)
 		}
 	}

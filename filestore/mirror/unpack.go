@@ -91,13 +91,15 @@ type unpacker struct {
 
 func (u *unpacker) entry(ctx context.Context, h *tar.Header, r io.Reader) error {
 	bad := func(why string) error { return fmt.Errorf("%w: %q: %s", ErrBundle, shorten(h.Name), why) }
-	if u.entries++; u.entries > u.max.files {
+	u.entries++
+	if u.entries > u.max.files {
 		return u.tooMany()
 	}
 	name := strings.TrimPrefix(h.Name, "./")
 	switch h.Typeflag {
 	case tar.TypeDir:
-		if name = strings.TrimSuffix(name, "/"); name == "" || name == "." {
+		name = strings.TrimSuffix(name, "/")
+		if name == "" || name == "." {
 			return nil
 		}
 	case tar.TypeReg:

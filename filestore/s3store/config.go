@@ -124,7 +124,8 @@ func (c *Config) complete() error {
 	if c.Bucket == "" {
 		errs = append(errs, errors.New("s3store: Config.Bucket is empty: give the bucket's name"))
 	}
-	if c.Prefix = strings.TrimSuffix(c.Prefix, "/"); c.Prefix != "" {
+	c.Prefix = strings.TrimSuffix(c.Prefix, "/")
+	if c.Prefix != "" {
 		if err := filestore.CheckKey(c.Prefix); err != nil {
 			errs = append(errs, fmt.Errorf("s3store: Config.Prefix: %w", err))
 		} else if slashed := "/" + strings.ReplaceAll(c.Prefix, `\`, "/") + "/"; strings.Contains(slashed, "/../") {

@@ -169,7 +169,8 @@ func (c *content) Read(b []byte) (n int, err error) {
 	if err == nil {
 		n, err = c.ReadCloser.Read(b)
 	}
-	if c.left -= int64(n); c.left < 0 {
+	c.left -= int64(n)
+	if c.left < 0 {
 		return 0, errAltered
 	}
 	if err == io.EOF && c.left > 0 {

@@ -133,7 +133,8 @@ func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool
 		omitOwners(&opts)
 		first := true
 		for i := range d.core.ListObjectsIter(ctx, d.cfg.Bucket, opts) {
-			if i.Err = d.translateError(ctx, i.Err); first && errors.Is(i.Err, fs.ErrNotExist) {
+			i.Err = d.translateError(ctx, i.Err)
+			if first && errors.Is(i.Err, fs.ErrNotExist) {
 				break // Some servers report a missing folder like this.
 			}
 			if !yield(i) || i.Err != nil {
@@ -167,7 +168,8 @@ func (d *driver) level(ctx context.Context, prefix, after string) entries {
 				yield(i)
 				return
 			}
-			if held = append(held, i); len(held) == 2*page && !flush(page) {
+			held = append(held, i)
+			if len(held) == 2*page && !flush(page) {
 				return
 			}
 		}
@@ -196,7 +198,8 @@ func (d *driver) sorted(ctx context.Context, prefix, after string, recursive boo
 				yield(i)
 				return
 			}
-			if held = append(held, i); len(held) == page {
+			held = append(held, i)
+			if len(held) == page {
 				d.byFolder(ctx, prefix, "", recursive)(yield)
 				return
 			}

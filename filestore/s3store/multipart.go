@@ -147,7 +147,8 @@ func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize
 			done <- sentPart{buf: buf}
 			break
 		}
-		if total += int64(n); limit != 0 && total > limit {
+		total += int64(n)
+		if limit != 0 && total > limit {
 			return 0, fmt.Errorf("%w: received more bytes than expected", filestore.ErrCorrupt)
 		}
 		if len(u.parts) == u.d.cfg.maxParts {

@@ -157,7 +157,8 @@ func inParallel(n int, fn func(i int) error) error {
 	for w := range errs {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-				if errs[w] = fn(i); errs[w] != nil {
+				errs[w] = fn(i)
+				if errs[w] != nil {
 					next.Store(int64(n))
 				}
 			}

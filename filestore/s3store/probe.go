@@ -95,7 +95,8 @@ func (d *driver) ensureProbed(ctx context.Context) error {
 			close(run.done)
 			return err
 		}
-		if run = d.probing.Load(); run != nil {
+		run = d.probing.Load()
+		if run != nil {
 			select {
 			case <-run.done:
 			case <-ctx.Done():

@@ -142,7 +142,8 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 			fmt.Fprintf(os.Stderr, "%s: %s (%s -h shows them)\n", called, text, called)
 			return nil, ExitUsage, false
 		}
-		if args = flags.Args(); len(args) == 0 {
+		args = flags.Args()
+		if len(args) == 0 {
 			break
 		}
 		rest, args = append(rest, args[0]), args[1:]

@@ -22,7 +22,8 @@ import (
 func oneLine(text string) string {
 	var lines []string
 	for line := range strings.Lines(text) {
-		if line = strings.Join(strings.FieldsFunc(line, unicode.IsControl), " "); strings.TrimSpace(line) != "" {
+		line = strings.Join(strings.FieldsFunc(line, unicode.IsControl), " ")
+		if strings.TrimSpace(line) != "" {
 			lines = append(lines, strings.TrimSpace(line))
 		}
 	}

@@ -57,7 +57,8 @@ func Call[T any](ctx context.Context, t *Target, fn func(*console.Client, contex
 	if err != nil {
 		return result, err
 	}
-	if url = cmp.Or(t.URL, url); !strings.Contains(url, "://") {
+	url = cmp.Or(t.URL, url)
+	if !strings.Contains(url, "://") {
 		url = "http://" + url
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.timeout)

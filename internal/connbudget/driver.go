@@ -98,7 +98,8 @@ func Generation(db any) uint64 {
 // read, which its own Listener relies on.
 func socketOf(conn *sql.Conn) (socket io.Closer) {
 	_ = conn.Raw(func(c any) error {
-		if c = innermost(c); dialect.IsLibPQ(c) {
+		c = innermost(c)
+		if dialect.IsLibPQ(c) {
 			socket, _ = c.(io.Closer)
 		}
 		return nil

@@ -144,7 +144,8 @@ func (s *Share) Reserve(ctx context.Context) error {
 			s.nextProbe = time.Now().Add(probeRetry)
 		}
 	default:
-		if s.shortage = b.reserveLocked(stated); s.shortage == nil {
+		s.shortage = b.reserveLocked(stated)
+		if s.shortage == nil {
 			b.slots++
 		}
 	}

@@ -198,7 +198,8 @@ func (p *parsed) pairs(s string) {
 		}
 		p.add(m[0])
 		s = s[len(m[0]):]
-		if m = pairValue.FindStringSubmatch(s); m == nil {
+		m = pairValue.FindStringSubmatch(s)
+		if m == nil {
 			p.hideRest()
 			return
 		}

@@ -101,7 +101,8 @@ func (s *Streak) Hopeless(d Dialect, err error) bool {
 		s.waited = true
 		return false
 	}
-	if s.n++; s.n == 1 {
+	s.n++
+	if s.n == 1 {
 		s.since = time.Now()
 	}
 	return s.n >= 3 && (!s.waited || !d.refusesLogin(err) || time.Since(s.since) >= rotationTime)

@@ -69,7 +69,8 @@ type Row struct {
 
 // Add appends a row, or sets More if the page has limit rows. It reports whether it appended.
 func (p *Page) Add(limit int, key string, value any) bool {
-	if p.More = len(p.Rows) >= limit; !p.More {
+	p.More = len(p.Rows) >= limit
+	if !p.More {
 		p.Rows = append(p.Rows, Row{[]byte(key), value})
 	}
 	return !p.More

@@ -22,7 +22,8 @@ func (t *Top[T]) Add(v T) {
 	if t.sorted && t.Compare(v, t.kept[t.N-1]) >= 0 {
 		return
 	}
-	if t.kept = append(t.kept, v); len(t.kept) == 2*t.N {
+	t.kept = append(t.kept, v)
+	if len(t.kept) == 2*t.N {
 		t.kept = t.Values()
 		t.sorted = true
 	}

@@ -152,7 +152,8 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 		r.Header.Set("Content-Length", v.Get("length"))
 	}
 	delete(r.Header, originHeader)
-	if r.Header["Expect"] = v["expect"]; !v.Has("expect") {
+	r.Header["Expect"] = v["expect"]
+	if !v.Has("expect") {
 		delete(r.Header, "Expect")
 	}
 	if v.Has("tls") {

@@ -107,7 +107,8 @@ func (s *statement) creates() (objects []object) {
 	table, from := s.find(altersTable, 0)
 	prefix := "ADD "
 	if table == nil {
-		if table, from = s.find(createsTable, 0); table == nil {
+		table, from = s.find(createsTable, 0)
+		if table == nil {
 			return nil
 		}
 		objects = []object{{"table", table[0], ""}}

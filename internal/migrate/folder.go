@@ -101,7 +101,8 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		parsed, err := script.Parse(syntax, f.tool, f.text)
 		if f.tool != script.GolangMigrate && !parsed.MarkedUp {
 			var doubt error
-			if f.rollback, doubt = namedAsRollback(f, parsed, files); f.rollback {
+			f.rollback, doubt = namedAsRollback(f, parsed, files)
+			if f.rollback {
 				continue
 			}
 			err = cmp.Or(err, doubt)
@@ -171,7 +172,8 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 func splitName(name string) (stem string, count int, last bool) {
 	for _, word := range nameWord.FindAllString(strings.TrimSuffix(name, ".sql"), -1) {
 		word = strings.ToLower(word)
-		if last = slices.Contains(rollbackWords, word); last {
+		last = slices.Contains(rollbackWords, word)
+		if last {
 			count++
 		} else if !slices.Contains(forwardWords, word) {
 			stem += word + " "

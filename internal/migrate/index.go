@@ -66,7 +66,8 @@ func (m *migrator) runIndex(ctx context.Context, f *file, s *statement) error {
 		if err != nil {
 			return err
 		}
-		if built = !slow; built {
+		built = !slow
+		if built {
 			return m.record(ctx, f, group)
 		}
 		return m.markStarted(ctx, f, s) // so that other callers do not try it too

@@ -171,7 +171,8 @@ func (c *Conn) flushLocked() error {
 		return nil
 	}
 	n, err := c.run("write", &c.write, c.kept, c.raw.Write)
-	if c.kept = c.kept[n:]; len(c.kept) == 0 {
+	c.kept = c.kept[n:]
+	if len(c.kept) == 0 {
 		c.kept = nil
 	}
 	return err

@@ -104,7 +104,8 @@ func (r *runner) finish(err error, abandoned int) {
 	if health.Ready(err) != health.Ready(s.err) && s.err != errNoResult {
 		s.since = time.Now() // not the start of the run: the checks of the peers take as long
 	}
-	if s.err = err; health.Ready(err) {
+	s.err = err
+	if health.Ready(err) {
 		s.effect = r.Effect
 	}
 	s.refused = !health.Ready(err) && (s.refused || refusedByAnotherHost(err))

@@ -177,7 +177,8 @@ func list(t *testing.T, f *fixture) {
 		require.NoError(t, err)
 		require.Less(t, i.ID, last, "newest first, over all pages")
 		last = i.ID
-		if n++; n == 3 {
+		n++
+		if n == 3 {
 			_, err := s.Runner.Get(t.Context(), i.ID) // the caller may use the database meanwhile
 			require.NoError(t, err)
 		}

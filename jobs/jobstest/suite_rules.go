@@ -148,7 +148,8 @@ func deadlineAfterStart(t *testing.T, f *fixture) {
 	s := f.newSim(start, nil)
 	pieces := 0
 	require.NoError(t, jobs.AddWorker(s.Runner, func(context.Context, *jobs.Job[task]) error {
-		if pieces++; pieces == 1 {
+		pieces++
+		if pieces == 1 {
 			return jobs.Snooze(time.Hour)
 		}
 		return nil

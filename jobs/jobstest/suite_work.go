@@ -186,7 +186,8 @@ func uniqueKey(t *testing.T, f *fixture) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if ids[id] += 1; err == nil {
+			ids[id] += 1
+			if err == nil {
 				ids[id] += 100
 			}
 		})

@@ -201,7 +201,8 @@ func (c *Client) run(ctx context.Context) {
 		status, refused := errors.AsType[*statusError](err)
 		// Every connection tries a WebSocket first. If that is blocked, an event stream to the same
 		// URL follows at once.
-		if fallback = refused && !fallback && c.cfg.Transport == Auto && status.blocksWebSockets(); fallback {
+		fallback = refused && !fallback && c.cfg.Transport == Auto && status.blocksWebSockets()
+		if fallback {
 			continue
 		}
 		at++

@@ -163,7 +163,8 @@ func (s *session) nextCallLocked() *call {
 		if wanted && s.hubTakesPings() && s.inFlight > 0 && s.inFlight+len(call.packet.b)+frame.CallOverhead > s.limits.Queue {
 			break
 		}
-		if s.calls[0], s.calls = nil, s.calls[1:]; wanted {
+		s.calls[0], s.calls = nil, s.calls[1:]
+		if wanted {
 			return call
 		}
 	}
@@ -222,7 +223,8 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 				n += len(frame.Marshal(name)) + len(`:1000,`)
 			}
 			reserve(n)
-			if f.Topics[name] = cursor; t.last > 0 {
+			f.Topics[name] = cursor
+			if t.last > 0 {
 				f.Last[name] = t.last
 			}
 		}

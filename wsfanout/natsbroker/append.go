@@ -44,7 +44,8 @@ type load struct {
 func (l *load) add(n int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.now += n; l.now >= l.peak || time.Since(l.peakAt) > time.Second/4 {
+	l.now += n
+	if l.now >= l.peak || time.Since(l.peakAt) > time.Second/4 {
 		l.peak = l.now
 		l.peakAt = time.Now()
 	}

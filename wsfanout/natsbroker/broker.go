@@ -139,7 +139,8 @@ func (b *Broker) monitor(ctx context.Context) {
 			}
 			queue, err = b.sweep(ctx, queue, limit)
 		}
-		if failed = err != nil; failed {
+		failed = err != nil
+		if failed {
 			continue
 		}
 		// An older version of this package turns batches off whenever it opens the stream.

@@ -68,7 +68,8 @@ func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entr
 	sub, err := b.cfg.Conn.Subscribe(b.liveSubject(f.token), func(m *nats.Msg) {
 		e := wsfanout.Entry{Data: m.Data}
 		if n := m.Header.Get(nats.JSSequence); n != "" {
-			if e.Number, _ = strconv.ParseUint(n, 10, 64); e.Number == 0 {
+			e.Number, _ = strconv.ParseUint(n, 10, 64)
+			if e.Number == 0 {
 				return
 			}
 			s := storedMessage{Subject: m.Header.Get(nats.JSSubject), Seq: e.Number, Data: m.Data}

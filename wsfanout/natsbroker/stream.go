@@ -174,7 +174,8 @@ func (i *sharedInfo) get(ctx context.Context, request func(context.Context) (jet
 func (i *sharedInfo) join() (c *infoCall, first bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if first = i.next == nil; first {
+	first = i.next == nil
+	if first {
 		i.next = &infoCall{done: make(chan struct{})}
 	}
 	return i.next, first

@@ -36,7 +36,8 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	var keys []rowKey
 	size := 0
 	for _, r := range rows {
-		if size += r.size; len(keys) == q.Limit || (size > archive.MaxBytes && len(keys) > 0) {
+		size += r.size
+		if len(keys) == q.Limit || (size > archive.MaxBytes && len(keys) > 0) {
 			break
 		}
 		keys = append(keys, r.rowKey)

@@ -90,7 +90,8 @@ func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 		if cutOff, err := p.page(ctx, rows[:n], size); cutOff || err != nil {
 			return true, err
 		}
-		if rows = slices.DeleteFunc(rows[n:], p.skips); len(rows) > 0 {
+		rows = slices.DeleteFunc(rows[n:], p.skips)
+		if len(rows) > 0 {
 			if err := p.o.record(ctx); err != nil {
 				return false, err
 			}
@@ -106,7 +107,8 @@ func (p *relayPass) skips(r row) bool {
 		return true
 	}
 	if !r.loaded {
-		if r.invalid = p.o.sizes.check(r); r.invalid != nil {
+		r.invalid = p.o.sizes.check(r)
+		if r.invalid != nil {
 			p.refuse(r)
 			return true
 		}
@@ -138,7 +140,8 @@ func (p *relayPass) page(ctx context.Context, listed []row, size int) (cutOff bo
 		case <-ctx.Done():
 			return false, ctx.Err()
 		}
-		if listed = slices.DeleteFunc(listed, p.o.handled); len(listed) == 0 {
+		listed = slices.DeleteFunc(listed, p.o.handled)
+		if len(listed) == 0 {
 			return false, nil
 		}
 	}

@@ -154,7 +154,8 @@ func (b *batcher) run(key laneKey, l *lane) {
 	for retire := false; ; {
 		runtime.Gosched() // lets the callers that are ready to run join the batch
 		clear(batch)
-		if batch = b.take(batch[:0], key, retire); len(batch) == 0 {
+		batch = b.take(batch[:0], key, retire)
+		if len(batch) == 0 {
 			if retire {
 				return
 			}
@@ -209,7 +210,8 @@ func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) e
 	for i, r := range batch {
 		call := calls[i/perCall].(*redis.Cmd)
 		r.reply, _ = element[any](call.Val(), i%perCall)
-		if r.err = call.Err(); err != nil && !isRedirection(r.err) {
+		r.err = call.Err()
+		if err != nil && !isRedirection(r.err) {
 			r.err = err
 		}
 		if server, ok := element[string](call.Val(), perCall); ok {

@@ -86,7 +86,8 @@ func (s *session) Translate(f *sock.Frame) *sock.Frame {
 		if s.connected {
 			return s.encoding.frame(message)
 		}
-		if s.earlyBytes += f.Len(); s.earlyBytes > maxEarlyBytes {
+		s.earlyBytes += f.Len()
+		if s.earlyBytes > maxEarlyBytes {
 			return sock.Closing(disconnectSlow, "too much data before the connection was established")
 		}
 		s.early = append(s.early, message)
@@ -135,7 +136,8 @@ func refreshAfter(left time.Duration) uint32 {
 func (s *session) TranslateClose(code int, reason string) (last, closing *sock.Frame) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if code = disconnectCode(code); code == disconnectExpired && !s.connected {
+	code = disconnectCode(code)
+	if code == disconnectExpired && !s.connected {
 		// Only this error makes an SDK fetch a new token.
 		last = s.encoding.frame(failure(s.connectID, errorTokenExpired, "token expired"))
 	}

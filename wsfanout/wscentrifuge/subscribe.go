@@ -71,7 +71,8 @@ func (r request) connect() {
 	refreshes := connect.Token != "" && r.conn.Refreshes()
 	r.conn.Send(r.ctx, action(func() *sock.Frame {
 		result := r.greeting
-		if result.Expires = refreshes && !r.expires.IsZero(); result.Expires {
+		result.Expires = refreshes && !r.expires.IsZero()
+		if result.Expires {
 			result.Ttl = refreshAfter(time.Until(r.expires))
 		}
 		result.Subs = map[string]*protocol.SubscribeResult{}
@@ -132,7 +133,8 @@ func (r request) subscribe() {
 	var old *channel
 	var f frame.Client
 	r.locked(func() {
-		if old = r.channels[c.name]; old == nil || old.replaceable() {
+		old = r.channels[c.name]
+		if old == nil || old.replaceable() {
 			f = r.requestLocked(c, from)
 		}
 	})

@@ -206,7 +206,8 @@ func (t *Transport) Notify(c chan<- struct{}) (stop func()) {
 	return func() {
 		t.net.mu.Lock()
 		defer t.net.mu.Unlock()
-		if t.notify[c]--; t.notify[c] == 0 {
+		t.notify[c]--
+		if t.notify[c] == 0 {
 			delete(t.notify, c)
 		}
 	}

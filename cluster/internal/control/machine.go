@@ -79,7 +79,8 @@ func (m *Machine) Searching() bool { return m.verdict.Searching }
 
 // SetOutage records whether the node's links are in or just past an outage of the database.
 func (m *Machine) SetOutage(outage bool, now time.Time) {
-	if m.outage = outage; outage {
+	m.outage = outage
+	if outage {
 		m.outageEnd = now
 	}
 	m.members.Excuse(outage)

@@ -195,7 +195,8 @@ func (q *queue) end() {
 // endIfIdle ends a queue that has had no work for a while.
 func (q *queue) endIfIdle() bool {
 	q.mu.Lock()
-	if q.idleSweeps++; !q.idle || q.idleSweeps < maxIdleSweeps {
+	q.idleSweeps++
+	if !q.idle || q.idleSweeps < maxIdleSweeps {
 		q.mu.Unlock()
 		return false
 	}

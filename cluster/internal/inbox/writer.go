@@ -28,7 +28,8 @@ func (b *Inbox) NewWriter(from string, before func()) *Writer {
 func (w *Writer) TryAdd(topic, payload []byte, id uint64) bool {
 	if w.q == nil || w.q.topic.name != string(topic) {
 		w.Flush()
-		if w.q = w.inbox.find(w.from, topic); w.q == nil {
+		w.q = w.inbox.find(w.from, topic)
+		if w.q == nil {
 			return false
 		}
 	}

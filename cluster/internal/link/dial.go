@@ -151,7 +151,8 @@ func (p *peer) dialLoop() {
 			dials = 0
 			continue
 		}
-		if failures++; isRefused(err) {
+		failures++
+		if isRefused(err) {
 			refused++
 		} else {
 			refused = 0

@@ -96,7 +96,8 @@ func (p *peer) deliverLoop(lane Lane) {
 	in := &p.in[lane]
 	var list []*block
 	for {
-		if list = in.swap(list, p.done); list == nil {
+		list = in.swap(list, p.done)
+		if list == nil {
 			return
 		}
 		for i, b := range list {
@@ -149,7 +150,8 @@ func (p *peer) deliverBlock(lane Lane, b []byte) error {
 			}
 		}
 		b = b[size:]
-		if pending += size; pending >= consumeStep {
+		pending += size
+		if pending >= consumeStep {
 			p.consume(lane, uint64(pending))
 			pending = 0
 		}

@@ -230,7 +230,8 @@ func (m *Mesh) markEvictedLocked(id string) {
 		return
 	}
 	m.evicted[id] = struct{}{}
-	if m.evictedOrder = append(m.evictedOrder, id); len(m.evictedOrder) > maxEvicted {
+	m.evictedOrder = append(m.evictedOrder, id)
+	if len(m.evictedOrder) > maxEvicted {
 		delete(m.evicted, m.evictedOrder[0])
 		m.evictedOrder = m.evictedOrder[1:]
 	}

@@ -160,7 +160,8 @@ func (o *outLane) appendFragment(c *fragmenter) bool {
 	for len(b) > 0 {
 		k := copy(b, c.parts[0])
 		b = b[k:]
-		if c.parts[0] = c.parts[0][k:]; len(c.parts[0]) == 0 {
+		c.parts[0] = c.parts[0][k:]
+		if len(c.parts[0]) == 0 {
 			c.parts = c.parts[1:]
 		}
 	}

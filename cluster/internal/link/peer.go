@@ -146,7 +146,8 @@ func (p *peer) setUpLocked(up bool) {
 	if p.up == up || p.finished.Load() {
 		return
 	}
-	if p.up = up; up {
+	p.up = up
+	if up {
 		p.unreachable = false
 		p.suspended = false
 		p.m.queueEvent(p.m.cfg.OnUp, p.id)
@@ -175,7 +176,8 @@ func (p *peer) connEnded(c *conn) {
 		return
 	}
 	p.conn = nil
-	if p.shortConns++; c.progressed || time.Since(c.created) > stableConnAge {
+	p.shortConns++
+	if c.progressed || time.Since(c.created) > stableConnAge {
 		p.shortConns = 0
 	}
 	if c.via == "" {

@@ -143,7 +143,8 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 		}
 		was := e.State
 		inView := e.InView
-		if e.State = t.state(e, now); e.State != was {
+		e.State = t.state(e, now)
+		if e.State != was {
 			e.Since = now
 			if e.Left && !e.leftAt.IsZero() {
 				e.Since = e.leftAt

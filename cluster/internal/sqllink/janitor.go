@@ -63,7 +63,8 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 		if err != nil {
 			j.log.Debug("the table of links was not measured", "err", err)
 		} else if tooLarge != (size > j.limit) {
-			if tooLarge = !tooLarge; tooLarge {
+			tooLarge = !tooLarge
+			if tooLarge {
 				j.log.Warn("the table of links is too large, so links through it are slowed down", "bytes", size)
 			}
 			report(tooLarge)

@@ -95,7 +95,8 @@ func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*
 			return driver.ErrBadConn // the router has no master at present
 		}
 		c := callGetter(reflect.ValueOf(connbudget.Unwrap(driverConn)).MethodByName("Conn"))
-		if l.conn, _ = c.(pgxConn); l.conn != nil {
+		l.conn, _ = c.(pgxConn)
+		if l.conn != nil {
 			l.wait = reflect.ValueOf(c).MethodByName("WaitForNotification")
 			session, _ = callGetter(reflect.ValueOf(c).MethodByName("PgConn")).(interface{ PID() uint32 })
 		}

@@ -39,7 +39,8 @@ func (g *gate) enter(c net.Conn) (leave func()) {
 	first := -1
 	for i, s := range g.waiting {
 		if s.host == host {
-			if same++; first < 0 {
+			same++
+			if first < 0 {
 				first = i
 			}
 		}

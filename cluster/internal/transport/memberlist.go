@@ -35,7 +35,8 @@ func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	if c = t.Track(c); c == nil {
+	c = t.Track(c)
+	if c == nil {
 		return nil, net.ErrClosed
 	}
 	return c, nil

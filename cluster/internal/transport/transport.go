@@ -248,7 +248,8 @@ func (t *Transport) serveStream(raw net.Conn, leave func()) {
 	case KindRelayed:
 		t.cfg.OnLink(c, via)
 	case KindRelay:
-		if c = t.Track(c); c != nil {
+		c = t.Track(c)
+		if c != nil {
 			t.cfg.OnRelay(c)
 		}
 	case KindQuery:

@@ -135,7 +135,8 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 			rep.positionErr = err
 		} else if known == nil || *known != rep.product {
 			var full row
-			if full, rep.positionErr = r.positionRow(ctx, &rep.product); full != nil {
+			full, rep.positionErr = r.positionRow(ctx, &rep.product)
+			if full != nil {
 				v = full
 			}
 		}

@@ -40,7 +40,8 @@ func (b *Borrowed) Discard() { b.discard = true }
 
 // Release returns the connection to its pool as soon as its rows are closed.
 func (b *Borrowed) Release() {
-	if b.users--; b.users > 0 {
+	b.users--
+	if b.users > 0 {
 		return
 	}
 	for st := range b.private {

@@ -107,7 +107,8 @@ type Connector struct {
 func NewConnector(opts Options) *Connector {
 	c := &Connector{Options: opts, killing: make(chan struct{}, 1), retired: make(chan struct{})}
 	c.abandoned.Store(new(atomic.Int64))
-	if c.classes.Dialect = c.Dialect; c.Dialect == dialect.MySQL {
+	c.classes.Dialect = c.Dialect
+	if c.Dialect == dialect.MySQL {
 		c.readTimeout = readTimeoutOf(c.DSN)
 	}
 	return c

@@ -29,7 +29,8 @@ type Rows struct {
 // can be repeated before the caller has seen a row. Next returns the same error when it gets there.
 // Prefetch does nothing if the driver has to scan the columns itself.
 func (r *Rows) Prefetch() error {
-	if r.prefetched = r.canBuffer(); !r.prefetched {
+	r.prefetched = r.canBuffer()
+	if !r.prefetched {
 		return nil
 	}
 	width := len(r.base.Columns())
@@ -38,7 +39,8 @@ func (r *Rows) Prefetch() error {
 		n := len(r.buffer)
 		r.buffer = slices.Grow(r.buffer, width)
 		row := r.buffer[n : n+width]
-		if r.end = r.base.Next(row); r.end != nil {
+		r.end = r.base.Next(row)
+		if r.end != nil {
 			break
 		}
 		r.buffer = r.buffer[:n+width]

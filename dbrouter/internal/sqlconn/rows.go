@@ -236,7 +236,8 @@ func (c *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args
 		close(answered)
 		if err == nil {
 			r.read()
-			if r.closeErr = c.sent(ctx, r.base.Close()); r.closeErr == nil && commits {
+			r.closeErr = c.sent(ctx, r.base.Close())
+			if r.closeErr == nil && commits {
 				r.closeErr = c.confirm(ctx)
 			}
 		}
@@ -316,7 +317,8 @@ func (r *asyncRows) read() {
 	width := len(r.columns)
 	for {
 		it := item{row: make([]driver.Value, width)}
-		if it.err = r.conn.sent(r.ctx, r.base.Next(it.row)); it.err == io.EOF && r.commits {
+		it.err = r.conn.sent(r.ctx, r.base.Next(it.row))
+		if it.err == io.EOF && r.commits {
 			it.err = cmp.Or(r.conn.confirm(r.ctx), io.EOF)
 		}
 		for i, v := range it.row {

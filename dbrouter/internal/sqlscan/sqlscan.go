@@ -161,7 +161,8 @@ func followsTable(tokens []string) bool {
 		if tokens[i] == ")" {
 			depth++
 		} else if tokens[i] == "(" {
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return tokens[i-1] != "on" && tokens[i-1] != "operator"
 			}
 		}

@@ -99,7 +99,8 @@ func (s *Store) readOutcomes(ctx context.Context, c *connbudget.Conn, batch []ba
 		if err := rows.Scan(&holder, &stamped); err != nil {
 			return err
 		}
-		if byHolder[holder] = skipped; stamped {
+		byHolder[holder] = skipped
+		if stamped {
 			byHolder[holder] = written
 		}
 		return nil

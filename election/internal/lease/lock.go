@@ -216,7 +216,8 @@ func (l *Lock) watchCheck(ctx context.Context, term uint64, session string) (lat
 	})
 
 	err = l.checkSession(ctx, session)
-	if late = !timer.Stop(); late {
+	late = !timer.Stop()
+	if late {
 		<-reported
 	}
 	return late, err

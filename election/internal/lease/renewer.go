@@ -225,7 +225,8 @@ func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) 
 }
 
 func (w *renewer) renewBatch(batch []*renewal) {
-	if batch = slices.DeleteFunc(batch, func(r *renewal) bool { return !r.valid() }); len(batch) == 0 {
+	batch = slices.DeleteFunc(batch, func(r *renewal) bool { return !r.valid() })
+	if len(batch) == 0 {
 		return
 	}
 	began := time.Now()
@@ -242,7 +243,8 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	w.noteAttempt(time.Since(began), err)
 
 	wasFailing := w.failing
-	if w.failing = err != nil; w.failing && !wasFailing {
+	w.failing = err != nil
+	if w.failing && !wasFailing {
 		if context.Cause(first.ctx) != context.Canceled {
 			slog.Warn("election: cannot renew a mutex", "lease", first.Store.Name, "mutexes", len(batch), "error", err)
 		}

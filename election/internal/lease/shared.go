@@ -50,7 +50,8 @@ func (s *shared[V]) leave(key any, destroy func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.entries[key]
-	if e.users--; e.users == 0 {
+	e.users--
+	if e.users == 0 {
 		delete(s.entries, key)
 		destroy()
 	}

@@ -137,7 +137,8 @@ func (s *Store) serverRun(ctx context.Context, c *connbudget.Conn) (run uint64, 
 		return 0, false, nil
 	}
 	if n := c.Number; n > s.warmConn.Load() {
-		if fresh, err = s.recentlyStarted(ctx, c); fresh {
+		fresh, err = s.recentlyStarted(ctx, c)
+		if fresh {
 			s.freshConn.Store(max(n, s.freshConn.Load()))
 		} else if err == nil {
 			s.warmConn.Store(n)

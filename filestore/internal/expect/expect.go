@@ -48,7 +48,8 @@ func (c *Reader) Read(b []byte) (n int, _ error) {
 	}
 	n, c.Err = c.r.Read(b)
 	c.hash.Write(b[:n])
-	if c.Size += int64(n); c.Err == io.EOF || (0 < c.opts.Size && c.opts.Size < c.Size) {
+	c.Size += int64(n)
+	if c.Err == io.EOF || (0 < c.opts.Size && c.opts.Size < c.Size) {
 		c.Err = cmp.Or(Check(c.opts, c.Size, c.Sum()), c.Err)
 	}
 	return n, c.Err

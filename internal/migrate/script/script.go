@@ -120,7 +120,8 @@ func (p *parser) setDelimiter() (int, error) {
 	if len(fields) < 2 || strings.Contains(strings.TrimSpace(line), "\r") {
 		return 0, errors.New("DELIMITER needs a space, the new delimiter and a line feed")
 	}
-	if p.delimiter = strings.Trim(fields[1], "'\"`"); p.delimiter == ";" {
+	p.delimiter = strings.Trim(fields[1], "'\"`")
+	if p.delimiter == ";" {
 		p.delimiter = ""
 	}
 	return len(line), p.finish()

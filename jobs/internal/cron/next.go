@@ -56,7 +56,8 @@ func (c *cron) match(wall time.Time) (time.Time, bool) {
 		if h == wall.Hour() {
 			m = wall.Minute()
 		}
-		if m = lowest(c.minute, m); m < 0 {
+		m = lowest(c.minute, m)
+		if m < 0 {
 			wall = time.Date(wall.Year(), wall.Month(), wall.Day(), h+1, 0, 0, 0, time.UTC)
 			continue
 		}
@@ -67,7 +68,8 @@ func (c *cron) match(wall time.Time) (time.Time, bool) {
 
 // lowest returns the smallest value of set that is at least from, or -1.
 func lowest(set uint64, from int) int {
-	if set = set >> from << from; set == 0 {
+	set = set >> from << from
+	if set == 0 {
 		return -1
 	}
 	return bits.TrailingZeros64(set)

@@ -32,7 +32,8 @@ func (s *Scheduler) Restore(ctx context.Context, node string, changes int64, lim
 	var idle bool
 	var beat int64
 	err = s.serialized(ctx, func() (err error) {
-		if idle = !s.HasPending() && len(s.witness.stored) == 0; !idle {
+		idle = !s.HasPending() && len(s.witness.stored) == 0
+		if !idle {
 			beat, err = s.findLost(ctx, node, changes)
 		}
 		return err

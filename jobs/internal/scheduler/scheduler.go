@@ -86,7 +86,8 @@ func (s *Scheduler) markStored(name string, e *Entry) {
 	defer s.mu.Unlock()
 	delete(s.pending, name)
 	delete(s.witness.stored, name)
-	if s.entries[name] = e; e == nil {
+	s.entries[name] = e
+	if e == nil {
 		delete(s.entries, name)
 	}
 }

@@ -135,7 +135,8 @@ func (s Batches) rewatch(ctx context.Context, batches []heldJob) (n int, err err
 		ids[i] = b.id
 	}
 	linked, err := s.ids(ctx, `SELECT job_id FROM nines_job_waits WHERE job_id IN (`+numbers(ids)+`)`)
-	if ids = without(ids, linked); err != nil || len(ids) == 0 {
+	ids = without(ids, linked)
+	if err != nil || len(ids) == 0 {
 		return 0, err
 	}
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {

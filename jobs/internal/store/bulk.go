@@ -58,7 +58,8 @@ func (s Control) selectJobs(ctx context.Context, f Filter, eligible string) (sel
 		const size = 10 * bulkBatch
 		page, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE id<`+number(before)+where+
 			` AND `+eligible+` ORDER BY id DESC LIMIT `+number(size), args...)
-		if sel.ids = append(sel.ids, page...); f.Limit > 0 && len(sel.ids) >= f.Limit {
+		sel.ids = append(sel.ids, page...)
+		if f.Limit > 0 && len(sel.ids) >= f.Limit {
 			sel.ids = sel.ids[:f.Limit]
 			return sel, nil
 		}
@@ -118,7 +119,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 			}
 			try := func(tx *Store) (err error) {
 				n = 0
-				if locked, err = matching(tx, batch, `AND {key_free}`, lock); len(locked) > 0 {
+				locked, err = matching(tx, batch, `AND {key_free}`, lock)
+				if len(locked) > 0 {
 					n, err = fn(tx, locked)
 				}
 				return err
@@ -153,7 +155,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 			err := s.acrossSwitchover(ctx, func() (err error) {
 				n = 0
 				locked, err = s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
-					if free, err = matching(tx, free, ``, ``); len(free) > 0 {
+					free, err = matching(tx, free, ``, ``)
+					if len(free) > 0 {
 						n, err = fn(tx, free)
 					}
 					return err
@@ -168,7 +171,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		if err != nil {
 			return total, err
 		}
-		if left = without(skipped, changed); len(left) > 0 {
+		left = without(skipped, changed)
+		if len(left) > 0 {
 			// Members that add jobs may never leave their callback free, so one of those waits.
 			callbacks, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(left[:min(len(left), bulkBatch)])+`)
 				AND state*1={blocked} AND held IN ({for_members},{for_batch})`)

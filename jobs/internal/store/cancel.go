@@ -115,12 +115,14 @@ func (s Control) CancelMany(ctx context.Context, f Filter, stop func(ids []int64
 // number of those rows.
 func (s Control) ApplyCancels(ctx context.Context) (n int, err error) {
 	ids, err := s.ids(ctx, `SELECT job_id`+s.fromTopic(`{cancel}`, ``)+` LIMIT {batch}`)
-	if ids = distinct(ids); len(ids) == 0 {
+	ids = distinct(ids)
+	if len(ids) == 0 {
 		return 0, err
 	}
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		_, locked, err := tx.lockFree(ctx, ids, ids)
-		if ids = without(ids, locked); err != nil || len(ids) == 0 {
+		ids = without(ids, locked)
+		if err != nil || len(ids) == 0 {
 			return err
 		}
 		// A retry may have withdrawn a request.

@@ -95,7 +95,8 @@ func (s *Store) deleteFree(ctx context.Context, table, key, where, and string) (
 	from := ` FROM ` + table + s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``) + ` WHERE `
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		keys, err := collect(ctx, tx, column[string], `SELECT `+key+from+where+and+` {lock}`)
-		if n = len(keys); n == 0 {
+		n = len(keys)
+		if n == 0 {
 			return err
 		}
 		return tx.run(ctx, `DELETE `+s.ifMySQL(table, ``)+from+key+` IN (`+s.quoteAll(keys)+`)`+and)

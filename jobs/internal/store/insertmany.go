@@ -21,7 +21,8 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 	insert := func(tx *Store) error {
 		// Calls that take the same keys in different orders would deadlock again and again, so they
 		// now take turns. MySQL makes progress by itself, as it aborts the smaller transaction.
-		if tries++; tries > 1 && s.d == dialect.Postgres {
+		tries++
+		if tries > 1 && s.d == dialect.Postgres {
 			if err := tx.run(ctx, `SELECT pg_advisory_xact_lock(`+advisoryClass+`,-1)`); err != nil {
 				return err
 			}

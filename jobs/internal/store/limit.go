@@ -64,7 +64,8 @@ func (s Keys) admitLimited(ctx context.Context, keys []LimitKey) (total int, lef
 		total += n
 		if failure == nil && p.parks { // a queue may have been resumed meanwhile
 			var rules QueueRules
-			if rules, failure = s.Queues().QueueRules(ctx); failure == nil && !maps.Equal(rules, p.rules) {
+			rules, failure = s.Queues().QueueRules(ctx)
+			if failure == nil && !maps.Equal(rules, p.rules) {
 				failure = s.unparkAll(ctx)
 			}
 		}
@@ -126,7 +127,8 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 			}
 		}
 		for _, j := range jobs {
-			if full = full || busy[key][0]+len(given.ids) >= j.most; !full {
+			full = full || busy[key][0]+len(given.ids) >= j.most
+			if !full {
 				given.ids = append(given.ids, j.id)
 			}
 		}

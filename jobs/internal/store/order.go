@@ -67,7 +67,8 @@ func (s Keys) planOrdered(ctx context.Context, keys []string, page int) (moves [
 			}
 			ended.ids = append(ended.ids, j.id)
 		}
-		if ended.again = len(ended.ids) == page; ended.again && page < batchSize {
+		ended.again = len(ended.ids) == page
+		if ended.again && page < batchSize {
 			longer = append(longer, key)
 		} else if len(ended.ids) > 0 {
 			moves = append(moves, ended)

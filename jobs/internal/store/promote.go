@@ -110,7 +110,8 @@ func (s Promotions) lockDue(ctx context.Context, hold string, now int64, nextSea
 	ids, err := s.ids(ctx, `SELECT id FROM (SELECT id, row_number() OVER (PARTITION BY queue ORDER BY priority, run_us, id) AS n
 		FROM (SELECT id, queue, priority, run_us`+s.fromDue(hold, now)+` DESC LIMIT `+s.limit(100_000)+`) due
 		WHERE queue<>`+s.quote(due[len(due)-1].lane)+`) ranked ORDER BY n, id LIMIT {batch}`)
-	if *nextSearch = began.Add(10 * time.Since(began)); len(ids) == 0 {
+	*nextSearch = began.Add(10 * time.Since(began))
+	if len(ids) == 0 {
 		return due, err
 	}
 	others, err := collect(ctx, s, (*dueJob).fields, selectDue+` FROM {by_id} WHERE id IN (`+numbers(ids)+`)
@@ -181,7 +182,8 @@ func (s Promotions) promote(ctx context.Context, lock func(tx Promotions) ([]due
 // lockSchedules keeps other transactions from starting a job of the schedules. It returns their
 // names as a list of literals.
 func (s Promotions) lockSchedules(ctx context.Context, names []string) (list string, err error) {
-	if list = s.quoteAll(names); list != `''` {
+	list = s.quoteAll(names)
+	if list != `''` {
 		_, err = collect(ctx, s, column[string], `SELECT name FROM nines_job_schedules WHERE name IN (`+list+`) ORDER BY name {wait}`)
 	}
 	return list, err

@@ -55,7 +55,8 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 		if err != nil {
 			return false, err
 		}
-		if more = len(end) > 0; more {
+		more = len(end) > 0
+		if more {
 			cutoff = end[0] + 1
 		}
 	}
@@ -71,7 +72,8 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 	if err != nil {
 		return false, err
 	}
-	if r.fromUS, more = oldest, more && len(ids) < pruneBatch; more {
+	r.fromUS, more = oldest, more && len(ids) < pruneBatch
+	if more {
 		r.fromUS = cutoff // a job that cannot be deleted yet must not hold up the later pages
 	}
 	if len(ids) == 0 {

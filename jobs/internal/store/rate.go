@@ -116,7 +116,8 @@ func (s Claims) claimAtRate(ctx context.Context, c Claim) (jobs []Claimed, wait 
 		}
 	}
 	if queue.most > 0 {
-		if wait = queue.wait(now); wait == 0 && len(jobs) > 0 && len(jobs) == c.Limit {
+		wait = queue.wait(now)
+		if wait == 0 && len(jobs) > 0 && len(jobs) == c.Limit {
 			wait = time.Microsecond // entries may have expired meanwhile
 		}
 	}

@@ -27,7 +27,8 @@ func chunkBySize[T any](rows []T, maxRows int, size func(*T) int) iter.Seq[[]T] 
 		for rest := rows; len(rest) > 0; {
 			n := 1
 			for total := size(&rest[0]); n < min(len(rest), maxRows); n++ {
-				if total += size(&rest[n]); total > maxStatementBytes {
+				total += size(&rest[n])
+				if total > maxStatementBytes {
 					break
 				}
 			}

@@ -81,7 +81,8 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 	}
 	seen := map[string]bool{}
 	add := func(t Turn) {
-		if whole = whole || seen[t.Tenant]; !whole {
+		whole = whole || seen[t.Tenant]
+		if !whole {
 			seen[t.Tenant], turns = true, append(turns, t)
 		}
 	}
@@ -193,7 +194,8 @@ func (s Tenants) lanesBetween(ctx context.Context, low, high string, kinds []Kin
 			lanes[n-1] = j
 		}
 	}
-	if end = len(jobs) < lanePage; !end {
+	end = len(jobs) < lanePage
+	if !end {
 		lanes[len(lanes)-1].served = true // its other jobs are not on the page
 	}
 	return lanes, end, err

@@ -111,7 +111,8 @@ func Parse(s string) (Cursor, error) {
 			if err != nil {
 				return c, err
 			}
-			if seen = append(seen, p); len(seen) > MaxSeen {
+			seen = append(seen, p)
+			if len(seen) > MaxSeen {
 				return c, errText
 			}
 		}

@@ -126,7 +126,8 @@ func (d *Delivery) serveDrained() bool {
 	var some [drainedPerTurn]*Client
 	copy(some[:], d.drained.conns[:n])
 	clear(d.drained.conns[:n])
-	if d.drained.conns = d.drained.conns[n:]; len(d.drained.conns) == 0 {
+	d.drained.conns = d.drained.conns[n:]
+	if len(d.drained.conns) == 0 {
 		d.drained.conns = nil
 	}
 	d.drained.Unlock()
@@ -226,7 +227,8 @@ func (d *Delivery) serveTurnLocked(s *Shard) {
 			d.unblockPublishersLocked(t)
 		}
 	}
-	if t.listed = len(t.queue) > 0; t.listed {
+	t.listed = len(t.queue) > 0
+	if t.listed {
 		s.large = append(s.large, t)
 	} else {
 		t.queue = nil

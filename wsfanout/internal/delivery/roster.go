@@ -91,7 +91,8 @@ func (d *Delivery) sendRosterLocked(s *Subscriber) {
 		name = presence.ConnsOf(name)
 	}
 	if users, ok := d.presence.Known(name); ok {
-		if s.hasRoster = s.conn.Sock.Offer(presenceFrame(s.topic.name, users), sock.Direct); !s.hasRoster {
+		s.hasRoster = s.conn.Sock.Offer(presenceFrame(s.topic.name, users), sock.Direct)
+		if !s.hasRoster {
 			d.awaitDrainLocked(s)
 		}
 	}

@@ -50,7 +50,8 @@ func (d *Delivery) AttachForClientLocked(
 	}
 	if r != nil && !byServer.late && r.covers(byServer.pos) && r.covers(at.Pos) {
 		err := d.AttachLocked(c, topic, opts, cursor.Cursor{Pos: r.From}, ref)
-		if s = c.Subs[topic]; s != nil {
+		s = c.Subs[topic]
+		if s != nil {
 			s.lastID = cmp.Or(byServer.marker, at.Last, d.newStartMarkerLocked())
 			s.start = &startPoint{marker: s.lastID, claimed: true, recent: true, older: r.Older}
 		}

@@ -38,7 +38,8 @@ type arrival struct {
 func IsLoss(reason string) bool { return reason != "ring_overrun" && reason != "slow" }
 
 func (r *recent) gap(reason string) {
-	if r.gaps++; IsLoss(reason) {
+	r.gaps++
+	if IsLoss(reason) {
 		r.losses++
 	}
 }

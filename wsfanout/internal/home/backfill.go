@@ -72,7 +72,8 @@ func (c *copyLog) addSource(l *topicLog, id string, now time.Duration) {
 	d.deadline = now + backfillTimeout
 	i := d.index(id)
 	if i < 0 {
-		if i = len(d.sources); i == maxSources {
+		i = len(d.sources)
+		if i == maxSources {
 			return
 		}
 		d.sources = append(d.sources, backfillSource{id: id})
@@ -91,13 +92,15 @@ const allSources = ^uint32(0)
 // dropSources stops expecting a topic's older records from a set of sources. Once no source is
 // left, the missing records count as trimmed.
 func (c *copyLog) dropSources(l *topicLog, sources uint32) {
-	if sources &= l.sources; sources == 0 {
+	sources &= l.sources
+	if sources == 0 {
 		return
 	}
 	for i := range c.backfill.sources {
 		c.backfill.sources[i].topics -= int(sources >> i & 1)
 	}
-	if l.sources &^= sources; l.sources == 0 {
+	l.sources &^= sources
+	if l.sources == 0 {
 		c.backfill.topics--
 	}
 }
@@ -265,7 +268,8 @@ func (p *partition) onBackfill(from string, m *wire.Backfill) {
 	// The source is waiting for the records too. Try the next one, and back off after the last.
 	if !f.progress {
 		d.current++
-		if d.emptyBatches++; d.emptyBatches >= len(d.sources) {
+		d.emptyBatches++
+		if d.emptyBatches >= len(d.sources) {
 			d.emptyBatches = 0
 			p.fetch = &fetchBatch{retryAt: n.now + n.cfg.Retry/4}
 		}

@@ -25,7 +25,8 @@ func (q *fifo[T]) remove(i int) {
 	all := q.all()
 	copy(all[1:i+1], all[:i])
 	clear(all[:1])
-	if q.head++; q.head == len(q.items) {
+	q.head++
+	if q.head == len(q.items) {
 		q.items = q.items[:0]
 		q.head = 0
 	}

@@ -106,7 +106,8 @@ func (w *idWindow) start(hash uint64) int {
 }
 
 func (w *idWindow) next(slot int) int {
-	if slot++; slot == len(w.slots) {
+	slot++
+	if slot == len(w.slots) {
 		return 0
 	}
 	return slot

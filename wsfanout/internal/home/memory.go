@@ -206,7 +206,8 @@ func (n *Node) evict() {
 	}
 	u := n.usage()
 	target := n.cfg.NodeBytes - n.cfg.NodeBytes/16
-	if n.nearBudget = u.total() > target; !n.nearBudget {
+	n.nearBudget = u.total() > target
+	if !n.nearBudget {
 		return
 	}
 	visits := 0
@@ -233,7 +234,8 @@ func (n *Node) evict() {
 			}
 			p, need := &n.partitions[s.next], u.total()-target
 			change(p, func() { s.oldest = min(s.oldest, p.evict(c, s.horizon, need)) })
-			if s.next = (s.next + 1) % len(n.partitions); s.next != 0 {
+			s.next = (s.next + 1) % len(n.partitions)
+			if s.next != 0 {
 				continue
 			}
 			if s.oldest == never {

@@ -172,7 +172,8 @@ func (p *partition) removePublish(i int) {
 func (n *Node) cancel(h Handle) {
 	p := &n.partitions[uint64(h)%uint64(len(n.partitions))]
 	for i, pending := range p.publishes.all() {
-		if pending.waiters = slices.DeleteFunc(pending.waiters, func(w waiter) bool { return w.handle == h }); len(pending.waiters) == 0 {
+		pending.waiters = slices.DeleteFunc(pending.waiters, func(w waiter) bool { return w.handle == h })
+		if len(pending.waiters) == 0 {
 			p.abandonPublish(i)
 			return
 		}

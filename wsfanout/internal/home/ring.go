@@ -139,7 +139,8 @@ func (l *topicLog) each(after, to uint64, fn func(r Record, arrived time.Duratio
 	for ; i < len(l.chunks); i++ {
 		for b := l.chunks[i].data; len(b) > 0; {
 			size, arrived := recordInfo(b)
-			if offset++; offset > after {
+			offset++
+			if offset > after {
 				fn(l.read(b, l.at(offset)), arrived)
 			}
 			if offset == to {
@@ -194,10 +195,12 @@ func (l *topicLog) before(end uint64, size int) uint64 {
 	}
 	offset := l.last()
 	for _, c := range slices.Backward(l.chunks) {
-		if offset -= uint64(c.count); offset >= end {
+		offset -= uint64(c.count)
+		if offset >= end {
 			continue
 		}
-		if c = c.prefix(end - offset); c.bytes() < size {
+		c = c.prefix(end - offset)
+		if c.bytes() < size {
 			size -= c.bytes()
 			continue
 		}
@@ -296,7 +299,8 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 		l.first++
 		l.count--
 		l.bytes -= uint32(n - recordHeader + recordOverhead)
-		if c.data, c.count = c.data[n:], c.count-1; c.count == 0 {
+		c.data, c.count = c.data[n:], c.count-1
+		if c.count == 0 {
 			empty++
 		}
 	}

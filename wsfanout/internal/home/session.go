@@ -66,7 +66,8 @@ func (s *session) find(m *wire.Pub) (Position, bool) {
 // add records a publish and drops those that the origin has finished. It retains topic but copies
 // id.
 func (s *session) add(seq, oldest uint64, topic, id string, at Position) {
-	if s.oldest = max(s.oldest, oldest); s.newest < s.oldest {
+	s.oldest = max(s.oldest, oldest)
+	if s.newest < s.oldest {
 		s.entries.clear() // This is the usual case, and it need not load the entries.
 	}
 	s.newest = max(s.newest, seq)

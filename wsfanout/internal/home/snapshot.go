@@ -102,7 +102,8 @@ func lastPositions(w *wire.Copy) map[string]Position {
 	}
 	at := make(map[string]Position, w.Topics.Len())
 	for t := range w.Topics.All() {
-		if at[t.Name] = t.Base; len(t.Records) > 0 {
+		at[t.Name] = t.Base
+		if len(t.Records) > 0 {
 			at[t.Name] = t.Records[len(t.Records)-1].Position
 		}
 	}

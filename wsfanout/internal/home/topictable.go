@@ -61,7 +61,8 @@ func (t *topicTable) reserve(n int) {
 // remove deletes the topics for which fn returns true.
 func (t *topicTable) remove(fn func(*topicLog) bool) {
 	before := len(t.all)
-	if t.all = slices.DeleteFunc(t.all, fn); len(t.all) < before {
+	t.all = slices.DeleteFunc(t.all, fn)
+	if len(t.all) < before {
 		t.all = append([]*topicLog(nil), t.all...)
 		t.reserve(len(t.all))
 	}

@@ -88,7 +88,8 @@ func (c *Conn) Write(b []byte) (n int, err error) {
 	defer s.mu.Unlock()
 	for ; ; s.waitLocked(&s.writer) {
 		k, err := s.writeLocked(b[n:])
-		if n += k; err != nil || n == len(b) {
+		n += k
+		if err != nil || n == len(b) {
 			return n, err
 		}
 	}

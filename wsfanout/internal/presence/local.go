@@ -116,7 +116,8 @@ func (t *Tracker) report(now time.Time, l *localTopic, u Users) {
 		u = Users{Topic: u.Topic, Join: slices.Collect(maps.Keys(l.sockets)), All: true}
 		l.reported = term
 	}
-	if u.End = len(l.sockets) == 0; u.End {
+	u.End = len(l.sockets) == 0
+	if u.End {
 		delete(t.local, u.Topic)
 	}
 	u.Announce = l.announce

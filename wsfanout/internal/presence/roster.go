@@ -97,7 +97,8 @@ func (r *roster) add(node, user string) {
 		return
 	}
 	r.nodes[node][user] = true
-	if r.count[user]++; r.count[user] > 1 || !r.announce {
+	r.count[user]++
+	if r.count[user] > 1 || !r.announce {
 		return
 	}
 	r.changed = true
@@ -118,7 +119,8 @@ func (r *roster) remove(now time.Time, node, user string, left bool) {
 		return
 	}
 	delete(r.nodes[node], user)
-	if r.count[user]--; r.count[user] > 0 {
+	r.count[user]--
+	if r.count[user] > 0 {
 		return
 	}
 	delete(r.count, user)

@@ -114,7 +114,8 @@ func (t *topic) prepend(entries []Entry) {
 		if err != nil || r.Offset == 0 {
 			continue
 		}
-		if oldest = r.Position; oldest == t.base || (anyEpoch && oldest.Offset == t.base.Offset) {
+		oldest = r.Position
+		if oldest == t.base || (anyEpoch && oldest.Offset == t.base.Offset) {
 			older = append(older, r)
 			t.base = home.Position{Epoch: r.Epoch, Offset: r.Offset - 1}
 			anyEpoch = r.Kind == wire.Gap

@@ -76,7 +76,8 @@ func (t *topic) read() {
 		}
 	}
 	t.startRead(Request{Kind: Tail, Topic: t.name, Span: span}, func(l *Log) {
-		if t.spans = span.Taken; !t.spans {
+		t.spans = span.Taken
+		if !t.spans {
 			t.limits = hint.Limits{}
 		}
 		t.applyLog(l)

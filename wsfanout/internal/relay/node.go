@@ -215,7 +215,8 @@ func (n *Node) Paused(now, _ time.Duration) {
 func (n *Node) SetView(_ time.Duration, v home.View) {
 	members := map[string]uint64{}
 	for _, id := range v.Alive {
-		if members[id] = n.members[id]; members[id] == 0 {
+		members[id] = n.members[id]
+		if members[id] == 0 {
 			n.joins[id]++
 			members[id] = n.joins[id]
 		}

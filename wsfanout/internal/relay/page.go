@@ -42,7 +42,8 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 			return
 		}
 		a := &home.Answer{Client: id, Topic: t.name, Kind: home.Resumed, Start: recs[0].Position, Records: recs}
-		if a.Start.Offset--; a.Start != pos {
+		a.Start.Offset--
+		if a.Start != pos {
 			a.Kind = home.Gapped
 			a.From = pos
 			a.Reason = home.ReasonRing

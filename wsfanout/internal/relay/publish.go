@@ -104,7 +104,8 @@ func (n *Node) Cancel(h home.Handle) {
 func (w *writer) finishHead(s *Shard, a home.Ack) {
 	b := w.queue[0]
 	w.queue[0] = nil
-	if w.queue = w.queue[1:]; len(w.queue) == 0 {
+	w.queue = w.queue[1:]
+	if len(w.queue) == 0 {
 		w.queue = nil
 	}
 	if b.canceled {
@@ -169,7 +170,8 @@ func (w *writer) batch() (b Batch) {
 			break
 		}
 		floor := uint64(0)
-		if at.Offset++; at.Offset == 1 {
+		at.Offset++
+		if at.Offset == 1 {
 			floor = w.oldest
 		}
 		b.IDs = append(b.IDs, p.ID)

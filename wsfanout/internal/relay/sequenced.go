@@ -65,7 +65,8 @@ func (w *writer) appendSequenced(t *topic) {
 	keep := w.queue[0].Keep
 	b.Limits = hint.Limits{Age: time.Duration(keep.Millis) * time.Millisecond, Bytes: int(keep.Bytes)}
 	for i, p := range w.queue {
-		if size += len(p.Data); i == batchEntries || (i > 0 && size > batchBytes) {
+		size += len(p.Data)
+		if i == batchEntries || (i > 0 && size > batchBytes) {
 			break
 		}
 		if !p.Generated {

@@ -55,7 +55,8 @@ func (c *values) collect(name string, ctx reflect.Value) (parent reflect.Value, 
 
 		e := entry{read(key), read(val)}
 		if !lasting(val) {
-			if e.val = cloneRoute(e.val); e.val == nil {
+			e.val = cloneRoute(e.val)
+			if e.val == nil {
 				return parent, val.Elem().Type().String()
 			}
 		}

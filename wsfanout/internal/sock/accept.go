@@ -104,7 +104,8 @@ func (u *upgrader) Write(b []byte) (int, error) {
 func (u *upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	s := u.s
 	u.confirmWindow()
-	if u.err = s.switchProtocols(u.ResponseWriter); u.err != nil {
+	u.err = s.switchProtocols(u.ResponseWriter)
+	if u.err != nil {
 		return nil, nil, u.err
 	}
 	s.raw = tryWriterOf(s.nc)

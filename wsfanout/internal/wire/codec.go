@@ -42,7 +42,8 @@ func (e *encoder) text(s string) {
 func (e *encoder) symbol(s string) {
 	var k uint64
 	if e.v2 {
-		if k = uint64(slices.Index(e.nodes, s) + 1); k == 0 {
+		k = uint64(slices.Index(e.nodes, s) + 1)
+		if k == 0 {
 			e.nodes = append(e.nodes, s)
 		}
 	} else if k = e.index[s]; k == 0 {

@@ -179,7 +179,8 @@ func (l *IDList) At(i int) (id ID, next int) {
 // count returns the number of entries, or -1 if the list is malformed.
 func (l *IDList) count() (n int) {
 	for i := 0; i < len(l.Data); n++ {
-		if _, i = l.At(i); i < 0 {
+		_, i = l.At(i)
+		if i < 0 {
 			return -1
 		}
 	}

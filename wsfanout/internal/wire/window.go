@@ -26,7 +26,8 @@ func (w Window) Select(records []*Record) (from, to int) {
 		if records[at].Kind != Data {
 			continue
 		}
-		if n++; n == w.Limit && w.Newest {
+		n++
+		if n == w.Limit && w.Newest {
 			return at, to
 		} else if n == w.Limit {
 			return 0, at + 1

@@ -45,7 +45,8 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 		return false
 	}
 	if full {
-		if a.crowded = time.Now(); len(a.waiting) >= limit {
+		a.crowded = time.Now()
+		if len(a.waiting) >= limit {
 			return false
 		}
 	}
@@ -98,7 +99,8 @@ func (a *admission) leave(client string, limit int) {
 }
 
 func (a *admission) forgetLocked(client string) {
-	if a.clients[client]--; a.clients[client] == 0 {
+	a.clients[client]--
+	if a.clients[client] == 0 {
 		delete(a.clients, client)
 	}
 }

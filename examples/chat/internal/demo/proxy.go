@@ -227,7 +227,8 @@ func (b *backend) watch(ctx context.Context, log *slog.Logger) {
 		if was := b.ready.Swap(ready); was != ready {
 			log.Debug("node changed", "addr", b.addr, "ready", ready)
 		}
-		if missed++; responded {
+		missed++
+		if responded {
 			missed = 0
 		}
 		if missed >= b.maxMissedProbes { // The node is paused or cut off, so its clients must move.

@@ -23,7 +23,8 @@ func checkPlausible(missing map[string]store.User, found int, refused []entry) e
 		if u.Deactivated() { // An operator has confirmed it.
 			continue
 		}
-		if active++; names[u.Name] {
+		active++
+		if names[u.Name] {
 			renewed++
 		}
 	}
@@ -75,7 +76,8 @@ func (d *Directory) keepUncertain(
 		default:
 			continue
 		}
-		if delete(missing, id); !u.Deactivated() {
+		delete(missing, id)
+		if !u.Deactivated() {
 			kept = append(kept, fmt.Sprintf("%s (%s)", u.Name, why))
 		}
 	}

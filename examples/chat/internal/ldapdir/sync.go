@@ -46,7 +46,8 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 		} else if err != nil {
 			return err
 		}
-		if accounts++; unrecorded == nil && dns[e.id] != e.dn {
+		accounts++
+		if unrecorded == nil && dns[e.id] != e.dn {
 			unrecorded = d.store.SetEntryDN(ctx, e.id, e.dn)
 		}
 	}
@@ -112,7 +113,8 @@ func (d *Directory) currentAccounts(ctx context.Context) (map[string]store.User,
 	for after := ""; ; {
 		list, err := d.store.Accounts(ctx, after, batch)
 		for _, u := range list {
-			if after = u.Name; u.Credential() == store.InLDAP {
+			after = u.Name
+			if u.Credential() == store.InLDAP {
 				accounts[u.ID] = u
 			}
 		}

@@ -135,7 +135,8 @@ func (f *File) flush(out io.WriteCloser) {
 		}
 		f.mu.Lock()
 		f.queued -= len(record)
-		if f.err = err; err != nil {
+		f.err = err
+		if err != nil {
 			f.dropped++
 		}
 		f.mu.Unlock()

@@ -144,7 +144,8 @@ func (x *Index) searchIndexed(
 		"query": object{"bool": object{"filter": filters}}, "sort": object{"seq": "desc"}, "size": limit,
 		"track_total_hits": false,
 	})
-	if x.observe(ctx, failed); failed != nil {
+	x.observe(ctx, failed)
+	if failed != nil {
 		return nil, 0, nil
 	}
 	if valid, err := x.store.HasMessage(ctx, at.Seq, at.ID); err != nil || !valid {

@@ -20,7 +20,8 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 	if errors.Is(err, errNoIndex) {
 		err = x.engine.create(ctx)
 	}
-	if x.observe(ctx, err); err != nil {
+	x.observe(ctx, err)
+	if err != nil {
 		return err
 	}
 	after, err := x.confirm(ctx, stored)
@@ -40,7 +41,8 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 		}
 		var next checkpoint
 		for _, m := range list {
-			if advancing = advancing && m.At < settled; advancing {
+			advancing = advancing && m.At < settled
+			if advancing {
 				next = checkpoint{m.Seq, m.ID}
 			}
 			after = m.Seq
@@ -104,7 +106,8 @@ func (x *Index) add(ctx context.Context, list []store.Message) error {
 // Prune removes the messages that the database does not have from the index.
 func (x *Index) Prune(ctx context.Context) error {
 	stored, err := x.engine.checkpoint(ctx)
-	if x.observe(ctx, err); errors.Is(err, errNoIndex) {
+	x.observe(ctx, err)
+	if errors.Is(err, errNoIndex) {
 		return nil
 	} else if err != nil {
 		return err

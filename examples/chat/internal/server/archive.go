@@ -69,7 +69,8 @@ func openArchive(ctx context.Context, files *filestore.Store, format export.Form
 		switch start, err := strconv.ParseInt(match[1], 10, 64); {
 		case err != nil: // No message has so large a number.
 		case match[2] == "":
-			if a.keys[start] = append(a.keys[start], o.Key); len(a.keys[start]) == 1 {
+			a.keys[start] = append(a.keys[start], o.Key)
+			if len(a.keys[start]) == 1 {
 				a.starts = append(a.starts, start)
 			}
 		default:

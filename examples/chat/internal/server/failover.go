@@ -125,7 +125,8 @@ func (s *Server) masters(ctx context.Context) []string {
 			list = append(list, p.String())
 		}
 	}
-	if wg.Wait(); inPool && len(list) == 0 {
+	wg.Wait()
+	if inPool && len(list) == 0 {
 		list = append(list, "that "+s.nodeName()+" has open connections to")
 	}
 	return list

@@ -82,7 +82,8 @@ func known(names []string, name string) bool {
 func accepts(name string) bool {
 	section, key, _ := strings.Cut(name, ".")
 	if rest, ok := strings.CutPrefix(name, envPrefix); ok {
-		if section, key, _ = strings.Cut(rest, "_"); !isSection(section) {
+		section, key, _ = strings.Cut(rest, "_")
+		if !isSection(section) {
 			return !resemblesSetting(rest) // other programs may share the prefix
 		}
 	}

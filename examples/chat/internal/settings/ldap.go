@@ -81,7 +81,8 @@ func clientTLS(caFile, certFile, keyFile string, skipVerification bool) (*tls.Co
 		if err != nil {
 			return nil, fmt.Errorf("%q cannot be read (%v): give a PEM file of certificates", caFile, Cause(err))
 		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(text) {
+		c.RootCAs = x509.NewCertPool()
+		if !c.RootCAs.AppendCertsFromPEM(text) {
 			return nil, fmt.Errorf("%q has no certificate: give a PEM file", caFile)
 		}
 	}

@@ -95,7 +95,8 @@ func (s *Store) SetActive(ctx context.Context, id string, active bool) (ended []
 func (s *Store) updateAccount(ctx context.Context, id string, next func(User) string) (ended []string, err error) {
 	err = s.turn(ctx, id, func(tx *sqlx.Tx, u User) error {
 		password := next(u)
-		if ended = nil; password == u.Password {
+		ended = nil
+		if password == u.Password {
 			return nil
 		}
 		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET password=? WHERE id=?`), password, id); err != nil {

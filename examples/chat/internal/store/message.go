@@ -42,7 +42,8 @@ func (s *Store) AddMessage(
 			return err
 		}
 		n, err := res.RowsAffected()
-		if added = n > 0; err == nil {
+		added = n > 0
+		if err == nil {
 			err = tx.GetContext(ctx, &stored, tx.Rebind(`SELECT `+columns+` FROM chat_messages WHERE id=?`), m.ID)
 		}
 		if err == nil && added && m.File != "" {

@@ -29,7 +29,8 @@ func (r Room) Has(user string) bool { return !r.Direct || user == r.One || user 
 // For is the room as one of its users sees it.
 func (r Room) For(user string) Room {
 	if r.Direct {
-		if r.Name = r.One; user == r.One {
+		r.Name = r.One
+		if user == r.One {
 			r.Name = r.Two
 		}
 	}

@@ -290,6 +290,31 @@ func (f *fleet) more(n int) {
 	require.Eventually(f.t, func() bool { return acked() >= before+n }, timing.Timeout, time.Millisecond, "publishing stands still")
 }
 
+// moreOnEachTopic waits until a further message has been begun on every topic.
+func (f *fleet) moreOnEachTopic() {
+	f.t.Helper()
+	var before []int
+	for i := range f.topics {
+		before = append(before, f.db.count(topicName(i)))
+	}
+	for i, n := range before {
+		timing.Eventually(f.t, func() bool { return f.db.count(topicName(i)) > n })
+	}
+}
+
+// holderOfFewestTopics returns the node that is the leader or the replica of the fewest topics. All
+// nodes must be running.
+func (f *fleet) holderOfFewestTopics() int {
+	f.t.Helper()
+	var held []int
+	for _, p := range f.running() {
+		var c Condition
+		require.NoError(f.t, p.calls.Call("Node.Condition", struct{}{}, &c))
+		held = append(held, c.Stats.TopicBytes)
+	}
+	return slices.Index(held, slices.Min(held))
+}
+
 func (f *fleet) takeStall() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -467,20 +492,32 @@ func TestLeaderAndReplicaKilled(t *testing.T) {
 	reported, filled := 0, 0
 	for range many(1, 10) {
 		f := startFleet(t, 3, 20)
-		stay := f.watch(f.url(0))
-		away := f.watch(f.url(1), f.url(0), f.url(2))
+		ws := append(f.pinned(), f.watch(f.url(1), f.url(0), f.url(2)), f.watch(f.url(2), f.url(0), f.url(1)))
 		f.publish(many(200, 2000))
 		f.more(many(100, 500))
-		f.kill(1, 2)
+
+		// Placement depends on the random IDs of the nodes, so a given node may have a copy of every
+		// topic. The one with the fewest lacks at least a third, since each topic has two copies.
+		survivor := f.holderOfFewestTopics()
+		a, b := (survivor+1)%3, (survivor+2)%3
+		f.kill(a, b)
 		f.settled(1)
-		f.launch(1)
-		f.launch(2)
-		f.await(1)
-		f.await(2)
+
+		f.launch(a)
+		f.launch(b)
+		f.await(a)
+		f.await(b)
 		f.settled(3)
-		f.finish(stay, away)
-		require.NotZero(t, stay.gaps, "nobody was told")
-		reported, filled = reported+stay.gaps+away.gaps, filled+stay.filled+away.filled // A gap needs no fill if the client already had all messages.
+
+		// Each topic needs a message after the kill, or finish need not wait for its gap.
+		f.moreOnEachTopic()
+		f.finish(ws...)
+		require.NotZero(t, ws[survivor].gaps, "nobody was told")
+
+		for _, w := range ws {
+			reported += w.gaps
+			filled += w.filled // A gap needs no fill if the client already had all messages.
+		}
 		for i := range f.nodes {
 			f.kill(i)
 		}

@@ -68,6 +68,7 @@ func (t *topic) read() {
 		t.startRead(Request{Kind: Read, Topic: t.name, After: t.lastNumber}, t.applyLog)
 		return
 	}
+
 	span := new(hint.Span)
 	if len(t.waiting) > 0 {
 		if c := &t.clients[t.waiting[0]].cursor; !c.IsZero() {
@@ -75,31 +76,38 @@ func (t *topic) read() {
 			span.Count = maxFirstRead
 		}
 	}
+
 	t.startRead(Request{Kind: Tail, Topic: t.name, Span: span}, func(l *Log) {
-		t.spans = span.Taken
-		if !t.spans {
+		t.takesSpans = span.Taken
+		if !t.takesSpans {
 			t.limits = hint.Limits{}
 		}
 		t.applyLog(l)
+
+		// applyLog takes the start of a new ring for the start of the log, but this read has
+		// requested only the end.
 		t.older.discarded = 0
 	})
 }
 
 // startRead starts a read unless one is in flight. Live entries are buffered until apply has
 // handled the result.
-func (t *topic) startRead(a Request, apply func(*Log)) {
+func (t *topic) startRead(req Request, apply func(*Log)) {
 	if t.reading || t.feed != feedOpen {
 		return
 	}
+
 	t.reading = true
 	t.retryAt = 0
-	if t.shard.cfg.Sequenced { // The read covers the live entries so far, which may be of a lost log.
+	if t.shard.cfg.Sequenced {
+		// The read covers the live entries so far, which may be of a lost log.
 		t.highestNumber = 0
 		t.buffered = nil
 	}
+
 	t.readsStarted++
 	t.shard.stats.Requests++
-	t.shard.request(a, func(r *Result) {
+	t.shard.request(req, func(r *Result) {
 		t.reading = false
 		if t.feed != feedOpen {
 			return
@@ -108,11 +116,16 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 			t.retryLater()
 			return
 		}
+
 		t.lastGoodRead = t.readsStarted
 		apply(&r.Log)
+
+		// If the program has limited the topic, the ring must not serve what the broker has
+		// discarded.
 		if t.limits != (hint.Limits{}) && !t.storeReplaced {
 			t.trim(func() bool { return t.records[0].Offset < r.Log.Oldest })
 		}
+
 		buffered := t.buffered
 		t.buffered = nil
 		for i, e := range buffered {
@@ -124,8 +137,10 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 			}
 			t.applyLive(e)
 		}
+
 		t.serve()
 		t.endBackfill()
+
 		if !t.reading && t.lastNumber < t.highestNumber && r.Log.Oldest <= t.highestNumber {
 			t.retryLater() // a live entry was seen that the read did not include
 		}
@@ -147,6 +162,8 @@ func (t *topic) applyLog(l *Log) {
 		t.read()
 		return
 	}
+
+	// Decode the new entries, and keep the last run of them that has no hole.
 	partial := t.lastNumber > 0
 	var recs []*home.Record
 	var floor, firstNumber uint64 // of recs[0]
@@ -154,12 +171,14 @@ func (t *topic) applyLog(l *Log) {
 		if e.Number <= t.lastNumber {
 			continue
 		}
+
 		t.lastNumber = e.Number
 		r, f, err := t.decode(e)
 		if err != nil {
 			// The entry is from a newer hub. Skipping it leaves a hole, which is reported as a gap.
 			continue
 		}
+
 		if len(recs) > 0 && !follows(recs[len(recs)-1].Position, r) {
 			recs = nil // the broker has discarded the records in between
 		}
@@ -169,29 +188,38 @@ func (t *topic) applyLog(l *Log) {
 		}
 		recs = append(recs, r)
 	}
+
+	// Continue the ring if that is possible.
 	switch {
 	case t.loaded && t.storeReplaced && t.shard.cfg.Sequenced && t.rejoin(recs):
 		return
 	case t.loaded && t.storeReplaced && partial:
+		// The read has skipped the start of the new store's log, which is needed after all.
 		t.lastNumber = 0
 		t.read()
 		return
 	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.last().Offset > 0:
+		// There is nothing new.
 		return
 	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.base.Epoch.N+1 >= l.Oldest:
+		// The topic is still empty. The broker has discarded nothing that is newer than the
+		// position, so no log can have come and gone, and the position moves to the present.
 		t.base.Epoch.N = l.Newest
-		t.floor = l.Oldest // the topic is still empty
+		t.floor = l.Oldest
 		return
 	case t.loaded && !t.storeReplaced && len(recs) > 0 && t.acceptNext(recs[0], floor, firstNumber):
 		t.append(recs)
 		t.deliver(recs, nil)
 		return
 	}
+
+	// The ring starts here, or starts again after a gap.
 	from := t.last()
 	first := !t.loaded
 	t.reset()
 	t.loaded, t.storeReplaced, t.storeID = true, false, l.ID
 	t.muted = nil
+
 	t.base = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
 	t.floor = l.Oldest
 	if len(recs) > 0 {
@@ -199,9 +227,11 @@ func (t *topic) applyLog(l *Log) {
 		t.floor = floor
 		t.firstNumber = firstNumber
 	}
+
 	start := t.base
 	t.older.discarded = start.Offset
 	t.append(recs)
+
 	if !first {
 		t.shard.stats.Gaps++
 		t.deliver(recs, &home.Gap{Reason: gapReason(from, start), From: from, Start: start})
@@ -216,6 +246,7 @@ func gapReason(from, to home.Position) string {
 	return home.ReasonEpoch
 }
 
+// follows reports whether r is the record directly after a position.
 func follows(at home.Position, r *home.Record) bool {
 	return (r.Epoch == at.Epoch || r.Kind == wire.Gap) && r.Offset == at.Offset+1
 }
@@ -226,9 +257,14 @@ func (t *topic) acceptNext(r *home.Record, floor, number uint64) bool {
 	if t.last().Offset > 0 {
 		return follows(t.last(), r)
 	}
+
+	// The ring is that of an empty topic, so r must begin a log of the same store, after the ring's
+	// position. If that position is before the floor, another log may have been discarded in
+	// between.
 	if r.Offset != 1 || r.Epoch.Node != t.storeID || t.base.Epoch.N+1 < floor || number <= t.base.Epoch.N {
 		return false
 	}
+
 	t.floor = floor
 	t.firstNumber = number
 	return true
@@ -241,12 +277,15 @@ func (s *Shard) Entry(now time.Duration, name string, e Entry) {
 	if t == nil || t.feed == feedClosed {
 		return
 	}
+
+	// An ephemeral message is not in the log, so it bypasses the ring.
 	if e.Number == 0 {
 		if r, _, err := decode(e.Data); err == nil && r.Kind == wire.Ephemeral {
 			t.deliver([]*home.Record{r}, nil)
 		}
 		return
 	}
+
 	t.applyLive(e)
 }
 
@@ -279,15 +318,18 @@ func (t *topic) applyLive(e Entry) {
 		}
 		return
 	}
+
 	r, floor, err := t.decode(e)
 	switch {
 	case e.Number <= t.lastNumber && err == nil && r.Epoch == t.last().Epoch && r.Offset <= t.last().Offset:
+		// The entry is a duplicate.
 		return
 	case e.Number <= t.lastNumber || err != nil || r.Kind == wire.Gap || t.storeReplaced || !t.acceptNext(r, floor, e.Number):
 		// There is a hole, or the entry is from another store.
 		t.read()
 		return
 	}
+
 	t.lastNumber = e.Number
 	t.writer.observe(t.storeID, e.Number, r.Position)
 	t.append([]*home.Record{r})

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// probeInterval is how long a failure may stand before the broker is asked again.
+// probeInterval is how long a failure may stand before the broker is probed.
 const probeInterval = time.Second
 
 // brokerHealth holds the result of the broker's latest response. A failure makes the hub unready,
-// so no client may come whose request would show that the broker is back. A probe does that.
+// and an unready hub may get no client whose request would show that the broker is back. The hub
+// therefore probes the broker until a request succeeds.
 type brokerHealth struct {
 	failure atomic.Pointer[failure] // nil after a success
 	probing bool                    // belongs to the shard that probes
@@ -21,6 +22,7 @@ type failure struct {
 	at  time.Duration
 }
 
+// record notes the result of a response. ErrMoved counts as a success.
 func (h *brokerHealth) record(now time.Duration, err error) {
 	if err != nil && !errors.Is(err, ErrMoved) {
 		h.failure.Store(&failure{err, now})

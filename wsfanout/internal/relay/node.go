@@ -65,7 +65,8 @@ type Entry struct {
 // A Log is the result of reading a topic from the broker. Its fields describe one moment.
 type Log struct {
 	ID string // identifies the broker's store; changes when the store is replaced
-	// the number of the store's oldest entry in any topic, or of the next if it is empty
+	// Oldest is the number of the store's oldest entry in any topic, or of the next entry if the
+	// store is empty.
 	Oldest  uint64
 	Newest  uint64 // the number of the newest entry that the store has ever had
 	Entries []Entry
@@ -154,6 +155,7 @@ func New(cfg Config) *Node {
 		members: map[string]uint64{},
 		joins:   map[string]uint64{},
 	}
+
 	for i := range n.shards {
 		n.shards[i] = Shard{
 			node:       n,
@@ -221,6 +223,7 @@ func (n *Node) SetView(_ time.Duration, v home.View) {
 			members[id] = n.joins[id]
 		}
 	}
+
 	if !maps.Equal(n.members, members) {
 		n.members = members
 		n.leaders = map[string]home.Term{}
@@ -234,6 +237,7 @@ func (n *Node) LeaderTerm(topic string) home.Term {
 	if ok {
 		return best
 	}
+
 	var bestWeight uint64
 	for id, times := range n.members {
 		h := fnv.New64a()
@@ -245,7 +249,9 @@ func (n *Node) LeaderTerm(topic string) home.Term {
 			bestWeight = w
 		}
 	}
-	// After a change, presence asks for all its topics repeatedly, while delivery waits.
+
+	// After a change of the members, presence looks up all its topics repeatedly while delivery
+	// waits, so the result is cached.
 	if len(n.members) >= minMembersToCache {
 		if len(n.leaders) >= maxCachedLeaders {
 			clear(n.leaders)
@@ -255,6 +261,7 @@ func (n *Node) LeaderTerm(topic string) home.Term {
 	return best
 }
 
+// Limits of the cache of LeaderTerm.
 const (
 	minMembersToCache = 8
 	maxCachedLeaders  = 1 << 18

@@ -9,13 +9,14 @@ import (
 var Oldest = home.Position{Epoch: home.Term{Node: "-"}}
 
 // readPage requests only the records in a client's window, and reports whether that is possible.
-// They bypass the ring, so live entries do not wait for them. If the result is not a plain run of
-// messages, the client waits for a backfill instead.
+// The records bypass the ring, so live entries do not wait for them. If the result is not a plain
+// run of messages, the client waits for a backfill instead.
 func (t *topic) readPage(id home.ClientID, c *client) bool {
 	w, pos, end := c.window, c.cursor.Pos, t.last().Offset
-	if !t.spans || w == (wire.Window{}) || (w.Newest && pos != Oldest && w.Before == 0) {
+	if !t.takesSpans || w == (wire.Window{}) || (w.Newest && pos != Oldest && w.Before == 0) {
 		return false
 	}
+
 	if w.Before != 0 {
 		end = min(end, w.Before-1)
 	}
@@ -29,18 +30,22 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 		from = end - limit + 1
 		count = limit
 	}
+
 	t.shard.stats.Requests++
 	t.shard.request(t.readFrom(from, count), func(r *Result) {
 		if t.clients[id] != c {
 			return
 		}
+
 		recs := t.decodePage(r)
 		if len(recs) == 0 || (pos != Oldest && recs[0].Epoch != pos.Epoch) ||
 			recs[0].Offset < from || recs[0].Offset > max(from, t.base.Offset) {
+			// Without its window, the client does not come back to readPage.
 			c.window, t.waiting = wire.Window{}, append(t.waiting, id)
 			t.serve()
 			return
 		}
+
 		a := &home.Answer{Client: id, Topic: t.name, Kind: home.Resumed, Start: recs[0].Position, Records: recs}
 		a.Start.Offset--
 		if a.Start != pos {

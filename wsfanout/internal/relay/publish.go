@@ -31,7 +31,7 @@ const maxMissed = 16
 //
 // While its queue is not empty, a writer repeats these steps:
 //
-//   - It waits for its turn, if other hubs contend for the topic (turn.go).
+//   - It waits for its turn, if other hubs contend for the topic (ticket.go).
 //   - It reads the tail, which is the log's last entry, unless it knows it from its last append,
 //     a ticket or the feed.
 //   - It appends a batch, on condition that the tail has not changed.
@@ -53,7 +53,7 @@ type writer struct {
 	lastRequest time.Duration // when the latest request was sent
 	single      bool          // the next message is probably a duplicate, which would fail a batch
 	batchTarget int           // the queue length that ends awaitBatch's pause, or 0
-	turn        turn
+	ticket      ownTicket
 
 	// These fields describe the tail while tailKnown is set.
 	tailKnown  bool
@@ -64,6 +64,7 @@ type writer struct {
 	tailReadAt time.Duration
 }
 
+// busy reports whether the writer still needs its topic and the topic's ticks.
 func (w *writer) busy() bool { return len(w.queue) > 0 || w.inFlight || w.tailKnown }
 
 // Publish queues a message. Its Ack follows, at once if the message is ephemeral.
@@ -71,19 +72,22 @@ func (s *Shard) Publish(now time.Duration, p home.Publish) (home.Handle, error) 
 	s.advanceClock(now)
 	s.lastHandle += home.Handle(len(s.node.shards))
 	h := s.lastHandle
+
 	if p.Ephemeral {
 		r := home.Record{ID: p.ID, Data: p.Data}
 		s.request(Request{Kind: Send, Topic: p.Topic, Data: encode(&r, 0)}, nil)
 		s.out.Acks = append(s.out.Acks, home.Ack{Handle: h, Topic: p.Topic, ID: p.ID, Copies: 1})
 		return h, nil
 	}
+
 	if !s.cfg.Sequenced {
 		s.listen()
 	}
+
 	t := s.topicOf(p.Topic)
-	b := &publish{handle: h, Publish: p, started: s.now}
-	s.byHandle[h] = b
-	t.writer.queue = append(t.writer.queue, b)
+	pub := &publish{handle: h, Publish: p, started: s.now}
+	s.byHandle[h] = pub
+	t.writer.queue = append(t.writer.queue, pub)
 	t.scheduleTicks()
 	t.writer.advance(t)
 	return h, nil
@@ -92,30 +96,31 @@ func (s *Shard) Publish(now time.Duration, p home.Publish) (home.Handle, error) 
 // Cancel abandons a publish. The message may still appear, and no Ack follows.
 func (n *Node) Cancel(h home.Handle) {
 	s := &n.shards[h%home.Handle(len(n.shards))]
-	if b := s.byHandle[h]; b != nil {
-		b.canceled = true
-		b.Publish = home.Publish{} // It stays in the queue for as long as a request is in flight.
+	if pub := s.byHandle[h]; pub != nil {
+		pub.canceled = true
+		pub.Publish = home.Publish{} // It stays in the queue for as long as a request is in flight.
 		delete(s.byHandle, h)
 	}
 }
 
 // finishHead removes the first publish from the queue and outputs a as its Ack, unless it was
 // canceled.
-func (w *writer) finishHead(s *Shard, a home.Ack) {
-	b := w.queue[0]
+func (w *writer) finishHead(s *Shard, ack home.Ack) {
+	pub := w.queue[0]
 	w.queue[0] = nil
 	w.queue = w.queue[1:]
 	if len(w.queue) == 0 {
 		w.queue = nil
 	}
-	if b.canceled {
+
+	if pub.canceled {
 		return
 	}
-	delete(s.byHandle, b.handle)
-	a.Handle = b.handle
-	a.Topic = b.Topic
-	a.ID = b.ID
-	s.out.Acks = append(s.out.Acks, a)
+	delete(s.byHandle, pub.handle)
+	ack.Handle = pub.handle
+	ack.Topic = pub.Topic
+	ack.ID = pub.ID
+	s.out.Acks = append(s.out.Acks, ack)
 }
 
 // advance takes the writer's next step: it appends the head of the queue, or first requests the
@@ -125,33 +130,41 @@ func (w *writer) advance(t *topic) {
 	if w.inFlight {
 		return
 	}
+
 	for len(w.queue) > 0 && (w.queue[0].canceled || s.now-w.queue[0].started >= s.cfg.Uncertain) {
 		w.finishHead(s, home.Ack{Err: home.ErrUncertain})
 	}
+
 	if len(w.queue) == 0 || w.retryAt > s.now {
 		w.releaseTurn(t)
 		return
 	}
+
 	if s.cfg.Sequenced {
 		w.dropCanceled()
 		w.appendSequenced(t)
 		return
 	}
+
 	if len(w.queue) < w.batchTarget || !w.hasTurn(t) {
 		return
 	}
+
+	// The condition "after entry 0" holds for any empty log, so an old read of one is not trusted.
 	if w.tailNumber == 0 && s.now-w.tailReadAt > s.cfg.Retry {
 		w.tailKnown = false // a log may have begun and been discarded since
 	}
+
 	w.inFlight, w.lastRequest = true, s.now
 	w.batchTarget = 0
 	if !w.tailKnown {
 		s.request(Request{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.onTail(t, r) })
 		return
 	}
+
 	w.dropCanceled()
-	a := Request{Kind: Append, Topic: t.name, Log: w.storeID, After: w.tailNumber, Batch: w.batch()}
-	s.request(a, func(r *Result) { w.onAppend(t, r) })
+	req := Request{Kind: Append, Topic: t.name, Log: w.storeID, After: w.tailNumber, Batch: w.batch()}
+	s.request(req, func(r *Result) { w.onAppend(t, r) })
 }
 
 // dropCanceled removes the canceled messages before an append. One that waits behind another
@@ -169,6 +182,7 @@ func (w *writer) batch() (b Batch) {
 		if i > 0 && (w.single || i == batchEntries || size > batchBytes) {
 			break
 		}
+
 		floor := uint64(0)
 		at.Offset++
 		if at.Offset == 1 {
@@ -187,11 +201,13 @@ func (w *writer) onTail(t *topic, r *Result) {
 		w.backOff(t)
 		return
 	}
+
 	l := &r.Log
 	before := w.tailPos
 	readAgain := t.shard.now-w.tailReadAt < t.shard.cfg.Linger/4
 	w.tailKnown, w.tailNumber, w.storeID, w.oldest, w.tailReadAt = true, 0, l.ID, l.Oldest, t.shard.now
 	w.tailPos = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
+
 	if k := len(l.Entries); k > 0 {
 		rec, _, err := decode(l.Entries[k-1].Data)
 		if err != nil { // A newer hub wrote the entry, and only such a hub can continue the log.
@@ -199,7 +215,11 @@ func (w *writer) onTail(t *topic, r *Result) {
 			w.backOff(t)
 			return
 		}
+
 		w.tailNumber, w.tailPos = l.Entries[k-1].Number, rec.Position
+
+		// Other hubs have appended a few entries since a recent read. Following the topic is then
+		// cheaper than reading its tail before each append.
 		missed := rec.Offset - before.Offset
 		if readAgain && rec.Epoch == before.Epoch && missed > 0 && missed <= maxMissed {
 			t.followForWriter()
@@ -256,6 +276,7 @@ func (w *writer) awaitBatch(t *topic, acked int) {
 	if acked < 2 || took < time.Millisecond || len(w.queue) >= batchEntries {
 		return
 	}
+
 	w.batchTarget = min(len(w.queue)+acked, batchEntries)
 	pause := Request{Kind: Pause, Topic: t.name, Delay: min(took/4, 2*time.Millisecond)}
 	t.shard.request(pause, func(*Result) {

@@ -35,6 +35,7 @@ func decode(b []byte) (r *home.Record, floor uint64, err error) {
 	if len(b) == 0 || b[0] != version {
 		return nil, 0, errEntry
 	}
+
 	d := decoder{b: b[1:]}
 	r = &home.Record{Kind: wire.Data}
 	r.Epoch.N = d.number()
@@ -43,6 +44,7 @@ func decode(b []byte) (r *home.Record, floor uint64, err error) {
 	floor = d.number()
 	r.ID = d.text()
 	r.Data = d.b
+
 	if d.bad {
 		return nil, 0, errEntry
 	}
@@ -60,6 +62,8 @@ func offsetOf(b []byte) uint64 {
 	return 0
 }
 
+// A decoder reads the fields of an entry or a ticket. After an error it returns zero values, so the
+// caller checks bad only once, at the end.
 type decoder struct {
 	b   []byte
 	bad bool

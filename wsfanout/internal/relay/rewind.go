@@ -24,13 +24,18 @@ func (t *topic) rewound(c *home.Cursor) (shown uint64, ok bool) {
 	if i < 0 || t.shard.cfg.Sequenced { // Such a broker notices every loss itself.
 		return 0, false
 	}
+
 	seen := c.Seen[i]
 	switch {
 	case seen.Offset > last.Offset || seen.Offset > max(c.Pos.Offset, t.base.Offset):
+		// The client has seen past the end of the log, or past both its own position and the base.
 		return seen.Offset, true
 	case seen != c.Pos || seen.Offset <= t.base.Offset || c.Last == "" || c.Last[0] == 0:
 		return 0, false // Last is not the ID of a record in the ring
 	}
+
+	// The client's last record and the ring's have the same position. A different ID proves that
+	// the position was reused, unless the ring's record may have been withheld from the client.
 	r, withheld := t.after(seen.Offset - 1)[0], t.shard.cfg.Withheld
 	return seen.Offset, r.ID != c.Last && withheld != nil && !withheld(r.Data)
 }
@@ -41,10 +46,12 @@ func (t *topic) answerRewound(a *home.Answer, from home.Position, shown uint64) 
 	a.Kind = home.Gapped
 	a.Reason = home.ReasonEpoch
 	a.From = from
+
 	if shown <= a.Start.Offset {
 		a.Start.Offset, a.Records = shown, slices.Clone(t.after(shown))
 		return
 	}
+
 	if t.muted == nil {
 		t.muted = map[home.ClientID]uint64{}
 	}
@@ -57,15 +64,18 @@ func (t *topic) reportMuted(recs []*home.Record) {
 	if len(t.muted) == 0 || len(recs) == 0 || recs[0].Kind == wire.Ephemeral {
 		return
 	}
+
 	from := recs[0].Position
 	last := recs[len(recs)-1].Position
 	from.Offset--
+
 	for _, id := range slices.Sorted(maps.Keys(t.muted)) {
 		start := last
 		if shown := t.muted[id]; shown <= last.Offset {
 			start.Offset = shown
 			delete(t.muted, id)
 		}
+
 		t.shard.stats.Gaps++
 		gap := &home.Gap{Reason: home.ReasonEpoch, From: from, Start: start}
 		t.shard.out.Events = append(t.shard.out.Events,

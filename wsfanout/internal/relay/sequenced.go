@@ -11,7 +11,7 @@ import (
 )
 
 // With Config.Sequenced, the broker assigns positions, so a writer needs neither the tail nor a
-// turn. An entry's number is its offset, and the broker puts its epoch before the hub's data:
+// ticket. An entry's number is its offset, and the broker puts its epoch before the hub's data:
 //
 //	epoch sequencedMark text(ID) data
 //
@@ -20,6 +20,8 @@ import (
 
 const sequencedMark = 0xff // never part of UTF-8
 
+// These are how long the broker must remember an ID that the program has chosen, and one that the
+// hub has generated.
 const (
 	chosenIDTTL    = 5 * time.Minute
 	generatedIDTTL = time.Minute // Only the writer repeats such an ID, until Config.Uncertain.
@@ -40,6 +42,7 @@ func decodeSequenced(e Entry, likely string) (*home.Record, error) {
 	if len(epoch) == 0 || epoch[0] == version || e.Number == 0 {
 		return nil, errEntry
 	}
+
 	if string(epoch) != likely {
 		likely = string(epoch)
 	}
@@ -48,6 +51,7 @@ func decodeSequenced(e Entry, likely string) (*home.Record, error) {
 		r.Kind, r.ID, r.Data = wire.Gap, likely, []byte(home.ReasonUnverified)
 		return r, nil
 	}
+
 	d := decoder{b: rest}
 	r.ID = d.text()
 	if d.bad {
@@ -64,6 +68,7 @@ func (w *writer) appendSequenced(t *topic) {
 	size := 0
 	keep := w.queue[0].Keep
 	b.Limits = hint.Limits{Age: time.Duration(keep.Millis) * time.Millisecond, Bytes: int(keep.Bytes)}
+
 	for i, p := range w.queue {
 		size += len(p.Data)
 		if i == batchEntries || (i > 0 && size > batchBytes) {
@@ -75,6 +80,7 @@ func (w *writer) appendSequenced(t *topic) {
 		data := append(make([]byte, 0, 3+len(p.ID)+len(p.Data)), sequencedMark)
 		b.IDs, b.Data = append(b.IDs, p.ID), append(b.Data, append(appendText(data, p.ID), p.Data...))
 	}
+
 	// tailKnown only keeps the topic for Config.Linger, which saves creating it again.
 	w.inFlight, w.tailKnown, w.lastRequest = true, true, t.shard.now
 	t.shard.request(Request{Kind: Append, Topic: t.name, Batch: b}, func(r *Result) {
@@ -90,9 +96,9 @@ func (w *writer) appendSequenced(t *topic) {
 	})
 }
 
-// shared returns how many of recs a reader at a position has passed. If the log has lost that
+// countPassed returns how many of recs a reader at a position has passed. If the log has lost that
 // position, they include the gap record that took its place.
-func shared(recs []*home.Record, at home.Position) int {
+func countPassed(recs []*home.Record, at home.Position) int {
 	for i, r := range slices.Backward(recs) {
 		if r.Position == at {
 			return i + 1
@@ -107,10 +113,11 @@ func shared(recs []*home.Record, at home.Position) int {
 // returns false if the two have nothing in common.
 func (t *topic) rejoin(recs []*home.Record) bool {
 	from := t.last()
-	n := shared(recs, from)
+	n := countPassed(recs, from)
 	if n == 0 {
 		return false
 	}
+
 	var gap *home.Gap
 	if start := recs[n-1].Position; start != from {
 		t.reset()
@@ -119,6 +126,7 @@ func (t *topic) rejoin(recs []*home.Record) bool {
 		t.shard.stats.Gaps++
 		gap = &home.Gap{Reason: home.ReasonFork, From: from, Start: start}
 	}
+
 	t.storeReplaced = false
 	t.append(recs[n:])
 	t.deliver(recs[n:], gap)

@@ -13,16 +13,16 @@ type Shard struct {
 	cfg   *Config
 	index int
 
-	now        time.Duration
-	topics     map[string]*topic
-	ticking    []*topic // topics that wait for a timeout
-	nextTrim   time.Duration
-	out        home.Output
-	requests   []Request
-	lastHandle home.Handle // equals index modulo the number of shards
-	byHandle   map[home.Handle]*publish
-	turns      turns
-	stats      home.Stats
+	now         time.Duration
+	topics      map[string]*topic
+	ticking     []*topic // topics that wait for a timeout
+	nextTrim    time.Duration
+	out         home.Output
+	requests    []Request
+	lastHandle  home.Handle // equals index modulo the number of shards
+	byHandle    map[home.Handle]*publish
+	peerTickets peerTickets
+	stats       home.Stats
 
 	_ [64]byte // keeps neighboring shards off each other's cache lines
 }
@@ -55,8 +55,8 @@ func (s *Shard) NeedsEviction() bool { return false }
 // TakeRequests passes the requests to the broker since its last call to start, which must not call
 // the shard.
 func (s *Shard) TakeRequests(start func(Request)) {
-	for _, a := range s.requests {
-		start(a)
+	for _, req := range s.requests {
+		start(req)
 	}
 	s.requests = reuse(s.requests)
 }
@@ -64,24 +64,26 @@ func (s *Shard) TakeRequests(start func(Request)) {
 func (s *Shard) advanceClock(now time.Duration) { s.now = max(s.now, now) }
 
 // request queues a request to the broker. The callback, which may be nil, gets the response.
-func (s *Shard) request(a Request, callback func(*Result)) {
-	a.callback = callback
-	s.requests = append(s.requests, a)
+func (s *Shard) request(req Request, callback func(*Result)) {
+	req.callback = callback
+	s.requests = append(s.requests, req)
 }
 
 // HandleResponse passes the response to one of the shard's requests. It must be called once for
 // each request other than Close and Send.
-func (s *Shard) HandleResponse(now time.Duration, a *Request, r *Result) {
+func (s *Shard) HandleResponse(now time.Duration, req *Request, r *Result) {
 	s.advanceClock(now)
-	if a.Kind != Pause {
+	if req.Kind != Pause {
 		s.node.health.record(s.now, r.Err)
 	}
-	a.callback(r)
+	req.callback(r)
 }
 
+// tick runs the timeouts of the topics that wait for one, and from time to time trims all rings.
 func (s *Shard) tick(now time.Duration) {
 	s.advanceClock(now)
-	s.turns.expire(s.now)
+	s.peerTickets.expire(s.now)
+
 	due := s.ticking
 	s.ticking = nil
 	for _, t := range due {
@@ -90,6 +92,7 @@ func (s *Shard) tick(now time.Duration) {
 			s.ticking = append(s.ticking, t)
 		}
 	}
+
 	if s.now < s.nextTrim {
 		return
 	}
@@ -99,6 +102,7 @@ func (s *Shard) tick(now time.Duration) {
 	}
 }
 
+// addTo adds the shard's counters and sizes to total.
 func (s *Shard) addTo(total *home.Stats) {
 	total.Topics += len(s.topics)
 	total.Publishing += len(s.byHandle)
@@ -106,6 +110,7 @@ func (s *Shard) addTo(total *home.Stats) {
 	total.Delivered += s.stats.Delivered
 	total.Gaps += s.stats.Gaps
 	total.Requests += s.stats.Requests
+
 	for _, t := range s.topics {
 		if len(t.clients) > 0 {
 			total.Subscribed++

@@ -44,7 +44,7 @@ type topic struct {
 	retryAt       time.Duration // when to read or open again; 0 if no retry is due
 	buffered      []Entry       // live entries that arrived during a read
 	highestNumber uint64        // the highest number of any live entry
-	spans         bool          // the broker understands hints
+	takesSpans    bool          // the broker understands a hint.Span
 	limits        hint.Limits   // those that the program has set, if the broker applies them
 
 	// The ring caches the end of the log. These fields are valid while loaded is set.
@@ -61,7 +61,7 @@ type topic struct {
 	arrivals    []time.Duration // when each record was appended
 	bytes       int
 
-	older backfill
+	older backfill                 // the reading of records before the ring
 	muted map[home.ClientID]uint64 // the highest offset seen by each muted client (rewind.go)
 
 	writer  writer
@@ -76,12 +76,14 @@ func (t *topic) scheduleTicks() {
 	}
 }
 
+// A client is a local subscriber of a topic. Its cursor is cleared once it has its Answer.
 type client struct {
 	cursor    home.Cursor
 	window    wire.Window
 	firstRead uint64 // the number of the first read that starts after the client attached
 }
 
+// topicOf returns a topic, which it creates if necessary.
 func (s *Shard) topicOf(name string) *topic {
 	t := s.topics[name]
 	if t == nil {
@@ -100,11 +102,13 @@ func (n *Node) Attach(now time.Duration, id home.ClientID, name string, c home.C
 func (n *Node) AttachWindow(now time.Duration, id home.ClientID, name string, c home.Cursor, w wire.Window) {
 	s := n.ShardOf(name)
 	s.advanceClock(now)
+
 	t := s.topicOf(name)
 	t.closeAt = 0
 	t.writerOnly = false
 	t.clients[id] = &client{cursor: c, window: w, firstRead: t.readsStarted + 1}
 	t.waiting = append(t.waiting, id)
+
 	switch t.feed {
 	case feedClosed:
 		t.openFeed()
@@ -121,10 +125,12 @@ func (n *Node) Detach(now time.Duration, id home.ClientID, name string) {
 	if t == nil || t.clients[id] == nil {
 		return
 	}
+
 	delete(t.clients, id)
 	delete(t.muted, id)
 	is := func(x home.ClientID) bool { return x == id }
 	t.waiting, t.joined = slices.DeleteFunc(t.waiting, is), slices.DeleteFunc(t.joined, is)
+
 	if len(t.clients) == 0 {
 		t.closeAt = s.now + s.cfg.Linger
 		t.scheduleTicks()
@@ -138,6 +144,7 @@ func (n *Node) Since(name string, at home.Position, buf []*home.Record) ([]*home
 	if t == nil || !t.loaded || !t.holds(at) {
 		return nil, false
 	}
+
 	recs := t.after(at.Offset)
 	if cap(buf) > 0 {
 		recs = recs[:min(len(recs), cap(buf))]
@@ -155,6 +162,7 @@ func (n *Node) At(name string) (home.Position, bool) {
 	return t.last(), true
 }
 
+// last returns the position at the end of the ring.
 func (t *topic) last() home.Position {
 	if k := len(t.records); k > 0 {
 		return t.records[k-1].Position
@@ -162,6 +170,7 @@ func (t *topic) last() home.Position {
 	return t.base
 }
 
+// after returns the records after an offset, which must be between the base and the end.
 func (t *topic) after(offset uint64) []*home.Record { return t.records[offset-t.base.Offset:] }
 
 // holds reports whether the ring has every record after a position.
@@ -182,6 +191,7 @@ func (t *topic) holds(at home.Position) bool {
 	return at == t.base
 }
 
+// append adds records to the end of the ring, without delivering them.
 func (t *topic) append(recs []*home.Record) {
 	before := t.bytes
 	for _, r := range recs {
@@ -189,15 +199,18 @@ func (t *topic) append(recs []*home.Record) {
 		t.arrivals = append(t.arrivals, t.shard.now)
 		t.bytes += recordOverhead + len(r.ID) + len(r.Data)
 	}
+
 	t.shard.stats.Appended += uint64(len(recs))
 	t.shard.node.bytes.Add(int64(t.bytes - before))
+
 	if !t.older.serving {
 		t.trimSize()
 	}
 }
 
+// trimSize drops the oldest records of a ring that is over its limit or the node's.
 func (t *topic) trimSize() {
-	limit := t.shard.cfg.RingBytes + t.older.room
+	limit := t.shard.cfg.RingBytes + t.older.extraBytes
 	if t.shard.node.bytes.Load() > int64(t.shard.cfg.NodeBytes) {
 		limit = min(limit, t.bytes/2)
 	}
@@ -207,17 +220,18 @@ func (t *topic) trimSize() {
 // trimOld drops the records that are too old, and those that a backfill no longer needs.
 func (t *topic) trimOld() {
 	if t.older.until <= t.shard.now {
-		t.older.room = 0
+		t.older.extraBytes = 0
 		t.older.tries = 0
 		t.trim(func() bool { return t.bytes > t.shard.cfg.RingBytes })
 	}
+
 	age := min(t.shard.cfg.RingAge, cmp.Or(t.limits.Age, math.MaxInt64))
 	t.trim(func() bool { return t.arrivals[0] < t.shard.now-age })
 }
 
-// trim drops the oldest records; the newest always stays.
+// trim drops the oldest record for as long as more returns true. The newest record always stays.
 func (t *topic) trim(more func() bool) {
-	k := 0
+	dropped := 0
 	for len(t.records) > 1 && more() {
 		r := t.records[0]
 		size := recordOverhead + len(r.ID) + len(r.Data)
@@ -225,14 +239,16 @@ func (t *topic) trim(more func() bool) {
 		t.shard.node.bytes.Add(int64(-size))
 		t.records[0] = nil
 		t.base, t.records, t.arrivals = r.Position, t.records[1:], t.arrivals[1:]
-		k++
+		dropped++
 	}
-	if k > 0 && cap(t.records) > 64 && len(t.records) < cap(t.records)/4 {
-		// release the dropped records
+
+	if dropped > 0 && cap(t.records) > 64 && len(t.records) < cap(t.records)/4 {
+		// Move to smaller arrays, so that the large ones can be freed.
 		t.records, t.arrivals = slices.Clone(t.records), slices.Clone(t.arrivals)
 	}
 }
 
+// reset empties the ring. It leaves the base to the caller.
 func (t *topic) reset() {
 	t.shard.node.bytes.Add(int64(-t.bytes))
 	t.records = nil
@@ -240,6 +256,7 @@ func (t *topic) reset() {
 	t.bytes = 0
 }
 
+// deliver outputs records for the joined clients, after a gap if that is not nil.
 func (t *topic) deliver(recs []*home.Record, gap *home.Gap) {
 	if len(t.joined) == 0 {
 		return
@@ -249,21 +266,25 @@ func (t *topic) deliver(recs []*home.Record, gap *home.Gap) {
 	t.shard.out.Events = append(t.shard.out.Events, &home.Deliver{Topic: t.name, Gap: gap, Records: recs, Clients: t.joined})
 }
 
-// serve responds to the waiting clients. A client whose position is not in the ring may have seen
-// more than this node, so it gets a gap only after a read that started after it attached.
+// serve responds to the waiting clients, and starts a read for those that it cannot serve yet. A
+// client whose position is not in the ring may have seen more than this node, so it gets a gap only
+// after a read that started after it attached.
 func (t *topic) serve() {
 	if !t.loaded || t.storeReplaced || t.reading || len(t.waiting) == 0 {
 		return
 	}
-	var left []home.ClientID
-	var older []uint64 // the offsets from which clients need a backfill
+
+	var stillWaiting []home.ClientID
+	var backfillFrom []uint64 // the offsets from which clients need a backfill
 	for _, id := range t.waiting {
 		c := t.clients[id]
 		a := &home.Answer{Client: id, Topic: t.name, Start: t.last()}
 		pos := c.cursor.Pos
 		shown, rewound := t.rewound(&c.cursor)
+
 		// Hub.Position attaches with a cursor that has seen everything, to learn only the end.
 		endOnly := len(c.cursor.Seen) == 1 && c.cursor.Seen[0].Offset == math.MaxUint64
+
 		switch {
 		case c.cursor.IsZero():
 			a.Kind = home.Fresh
@@ -273,11 +294,11 @@ func (t *topic) serve() {
 			a.Records = slices.Clone(t.after(a.Start.Offset))
 		case !endOnly && t.needsBackfill(c):
 			if !t.readPage(id, c) {
-				left, older = append(left, id), append(older, t.backfillStart(pos))
+				stillWaiting, backfillFrom = append(stillWaiting, id), append(backfillFrom, t.backfillStart(pos))
 			}
 			continue
 		case c.firstRead > t.lastGoodRead:
-			left = append(left, id)
+			stillWaiting = append(stillWaiting, id)
 			continue
 		case endOnly:
 			a.Kind, a.From, a.Reason = home.Gapped, pos, gapReason(pos, a.Start)
@@ -287,18 +308,20 @@ func (t *topic) serve() {
 			t.shard.stats.Gaps++
 			a.Kind, a.From, a.Start, a.Records = home.Gapped, c.cursor.Pos, t.base, slices.Clone(t.records)
 			a.Reason = gapReason(a.From, a.Start)
-			if n := shared(a.Records, pos); n > 0 && t.shard.cfg.Sequenced {
+			if n := countPassed(a.Records, pos); n > 0 && t.shard.cfg.Sequenced {
 				a.Reason, a.Start, a.Records = home.ReasonFork, a.Records[n-1].Position, a.Records[n:]
 			}
 		}
+
 		c.cursor = home.Cursor{}
 		t.joined = append(t.joined, id)
 		t.shard.out.Events = append(t.shard.out.Events, a)
 	}
-	t.waiting = left
-	if len(older) > 0 {
-		t.backfill(slices.Min(older))
-	} else if len(left) > 0 {
+	t.waiting = stillWaiting
+
+	if len(backfillFrom) > 0 {
+		t.backfill(slices.Min(backfillFrom))
+	} else if len(stillWaiting) > 0 {
 		t.read()
 	}
 }
@@ -318,7 +341,9 @@ func (t *topic) tick() {
 			t.retryLater()
 		}
 	}
+
 	t.writer.tick(t)
+
 	if t.feed == feedClosed {
 		t.closeAt = 0 // Open has failed, so there is nothing to close
 	}
@@ -332,6 +357,7 @@ func (t *topic) tick() {
 		t.reset()
 		s.request(Request{Kind: Close, Topic: t.name}, nil)
 	}
+
 	if t.retryAt != 0 || t.closeAt != 0 || t.writer.busy() {
 		return
 	}

@@ -22,32 +22,34 @@ const (
 	turnVersion = 0x80
 	// ticketTTL is the longest that a dead or stalled hub delays the others.
 	ticketTTL = 500 * time.Millisecond
-	// claimAfter conflicts in a row mean contention. One only means that the tail was stale.
+	// claimAfter conflicts in a row mean contention, so the writer takes a ticket. A single
+	// conflict only means that the tail was stale.
 	claimAfter = 2
-	// yieldAfter conflicts move a writer to the back, because its rival may ignore tickets.
-	yieldAfter = 4
+	// requeueAfter conflicts move a writer to the back, because its rival may ignore tickets.
+	requeueAfter = 4
 )
 
-// turns holds the tickets of other hubs for the topics of one shard.
-type turns struct {
-	lastSerial uint64
+// peerTickets holds the tickets of other hubs for the topics of one shard.
+type peerTickets struct {
+	lastSerial uint64                       // of this shard's latest announcement
 	tickets    map[string]map[string]ticket // by topic and hub
 }
 
+// A ticket is another hub's place in the queue for a topic.
 type ticket struct {
 	value   uint64 // 0 after a release
 	serial  uint64 // orders the announcements of one hub for one topic
 	expires time.Duration
 }
 
-// A turn is a writer's own ticket.
-type turn struct {
-	ticket    uint64 // 0 if it has none
-	announced time.Duration
-	conflicts int
+// An ownTicket is a writer's own ticket.
+type ownTicket struct {
+	value     uint64        // 0 if it has none
+	announced time.Duration // when the ticket was last sent
+	conflicts int           // appends in a row that another hub has won
 }
 
-func (ts *turns) expire(now time.Duration) {
+func (ts *peerTickets) expire(now time.Duration) {
 	for topic, byHub := range ts.tickets {
 		maps.DeleteFunc(byHub, func(_ string, k ticket) bool { return k.expires <= now })
 		if len(byHub) == 0 {
@@ -57,7 +59,7 @@ func (ts *turns) expire(now time.Duration) {
 }
 
 // highest returns the highest ticket of another hub, or 0 if no hub waits for the topic.
-func (ts *turns) highest(topic string) (value uint64) {
+func (ts *peerTickets) highest(topic string) (value uint64) {
 	for _, k := range ts.tickets[topic] {
 		value = max(value, k.value)
 	}
@@ -90,15 +92,18 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 	if len(data) == 0 || data[0] != turnVersion {
 		return
 	}
+
 	d := decoder{b: data[1:]}
 	hub, name := d.text(), d.text()
 	k := ticket{serial: d.number(), value: d.number(), expires: s.now + ticketTTL}
 	log, number := d.text(), d.number()
 	at := home.Position{Epoch: home.Term{N: d.number(), Node: d.text()}, Offset: d.number()}
-	ts := &s.turns
+
+	ts := &s.peerTickets
 	if d.bad || hub == s.cfg.ID || k.serial <= ts.tickets[name][hub].serial {
 		return
 	}
+
 	if ts.tickets == nil {
 		ts.tickets = map[string]map[string]ticket{}
 	}
@@ -107,6 +112,7 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 	}
 	ts.tickets[name][hub] = k
 
+	// The ticket may let a waiting writer proceed, and may save it the read of the tail.
 	t := s.topics[name]
 	if t == nil || len(t.writer.queue) == 0 || t.writer.inFlight {
 		return
@@ -125,31 +131,36 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 // request.
 func (w *writer) sendTicket(t *topic, value uint64) {
 	s := t.shard
-	s.turns.lastSerial++
-	w.turn.ticket, w.turn.announced = value, s.now
+	s.peerTickets.lastSerial++
+	w.ticket.value, w.ticket.announced = value, s.now
+
 	number := w.tailNumber
 	if !w.tailKnown {
 		number = 0
 	}
+
 	b := appendText(appendText([]byte{turnVersion}, s.cfg.ID), t.name)
-	b = binary.AppendUvarint(binary.AppendUvarint(b, s.turns.lastSerial), value)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, s.peerTickets.lastSerial), value)
 	b = binary.AppendUvarint(appendText(b, w.storeID), number)
 	b = appendText(binary.AppendUvarint(b, w.tailPos.Epoch.N), w.tailPos.Epoch.Node)
 	b = binary.AppendUvarint(b, w.tailPos.Offset)
+
 	s.request(Request{Kind: Send, Topic: TurnTopic, Data: b}, nil)
 }
 
 // hasTurn reports whether the writer may append now. It takes or renews a ticket as needed.
 func (w *writer) hasTurn(t *topic) bool {
 	s := t.shard
-	switch highest := s.turns.highest(t.name); {
-	case w.turn.ticket == 0 && highest > 0:
+	switch highest := s.peerTickets.highest(t.name); {
+	case w.ticket.value == 0 && highest > 0:
 		w.sendTicket(t, highest+1)
-	case w.turn.ticket > 0 && s.now-w.turn.announced > ticketTTL/4:
-		w.sendTicket(t, w.turn.ticket)
+	case w.ticket.value > 0 && s.now-w.ticket.announced > ticketTTL/4:
+		w.sendTicket(t, w.ticket.value)
 	}
-	own := w.turn.ticket
-	for hub, k := range s.turns.tickets[t.name] {
+
+	// The lowest ticket writes, and the hub's ID breaks a tie.
+	own := w.ticket.value
+	for hub, k := range s.peerTickets.tickets[t.name] {
 		if k.value > 0 && (k.value < own || (k.value == own && hub < s.cfg.ID)) {
 			return false
 		}
@@ -159,27 +170,28 @@ func (w *writer) hasTurn(t *topic) bool {
 
 // conflict notes that another hub appended first.
 func (w *writer) conflict(t *topic) {
-	w.turn.conflicts++
-	if (w.turn.ticket == 0 && w.turn.conflicts >= claimAfter) || w.turn.conflicts >= yieldAfter {
-		w.turn.conflicts = 0
-		w.sendTicket(t, t.shard.turns.highest(t.name)+1)
+	w.ticket.conflicts++
+	if (w.ticket.value == 0 && w.ticket.conflicts >= claimAfter) || w.ticket.conflicts >= requeueAfter {
+		w.ticket.conflicts = 0
+		w.sendTicket(t, t.shard.peerTickets.highest(t.name)+1)
 	}
 }
 
-// passTurn hands the turn on after an append.
+// passTurn hands the turn on after an append. A writer with more messages goes behind the hubs that
+// wait, and any other announces a release.
 func (w *writer) passTurn(t *topic) {
-	w.turn.conflicts = 0
-	switch highest := t.shard.turns.highest(t.name); {
+	w.ticket.conflicts = 0
+	switch highest := t.shard.peerTickets.highest(t.name); {
 	case highest > 0 && len(w.queue) > 0:
 		w.sendTicket(t, highest+1)
-	case highest > 0 || w.turn.ticket > 0:
+	case highest > 0 || w.ticket.value > 0:
 		w.sendTicket(t, 0)
 	}
 }
 
 // releaseTurn gives up the writer's ticket, if it has one.
 func (w *writer) releaseTurn(t *topic) {
-	if w.turn.ticket > 0 {
+	if w.ticket.value > 0 {
 		w.sendTicket(t, 0)
 	}
 }

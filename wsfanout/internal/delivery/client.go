@@ -24,7 +24,7 @@ type Client struct {
 	Owner      Owner
 	Sock       *sock.Socket
 	Suspended  *atomic.Bool // if not nil, delivery pauses while it is true
-	PerConn    *Memberships // if not nil, it is told of connections instead of users
+	PerConn    *Memberships // if not nil, its presence frames list connections instead of users
 	InProcess  bool         // it is a wsfanout.Subscription
 	HasDevice  bool         // its cursor is stored, so it must not pass a gap that could be filled later
 	Translated bool         // it uses a gateway, whose positions cannot describe a fill

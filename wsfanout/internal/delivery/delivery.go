@@ -1,5 +1,3 @@
-// Package delivery writes the records of the topic protocol to one node's sockets. It holds the
-// subscribers, their locks and the presence tracker, and reaches the protocol through [Upstream].
 package delivery
 
 import (
@@ -75,8 +73,8 @@ type Delivery struct {
 	pool  *sock.Pool
 	done  <-chan struct{} // closed when the node has stopped
 
-	shards   [Shards]Shard
-	nextTurn atomic.Int64 // the shard whose large topics are served next
+	shards    [Shards]Shard
+	nextShard atomic.Int64 // the shard whose large topics are served next
 
 	pending atomic.Int64 // steps that have not run, plus one while all shards are locked
 	stepsMu sync.Mutex
@@ -146,6 +144,7 @@ func (d *Delivery) enqueue(s step) {
 	d.pending.Add(1)
 }
 
+// queued returns the number of steps in the queue. It takes no lock if there are none.
 func (d *Delivery) queued() int {
 	if d.pending.Load() == 0 {
 		return 0
@@ -169,6 +168,7 @@ func (d *Delivery) WithLock(fn func()) {
 	fn()
 	d.unlockShards()
 	d.exec.Unlock()
+
 	d.Flush()
 }
 
@@ -207,6 +207,7 @@ func (d *Delivery) drainLocked() {
 		d.steps = d.spare
 		d.spare = nil
 		d.stepsMu.Unlock()
+
 		for _, s := range steps {
 			switch e := s.event.(type) {
 			case nil:
@@ -217,6 +218,8 @@ func (d *Delivery) drainLocked() {
 				d.handleEventLocked(e.Topic, topicEvent{deliver: e})
 			}
 		}
+
+		// Keep the buffer for the next swap, unless a burst has made it large.
 		d.pending.Add(int64(-len(steps)))
 		clear(steps)
 		if cap(steps) <= 16*MaxQueuedSteps {

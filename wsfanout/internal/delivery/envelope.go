@@ -33,6 +33,7 @@ func (e *Envelope) Encode(spare int) []byte {
 	if len(e.ExceptUsers)+len(e.ExceptConns) == 0 && e.ConflateKey == "" {
 		return append(append(make([]byte, 0, 1+len(e.Data)+spare), envPlain), e.Data...)
 	}
+
 	b := []byte{envRich}
 	for _, list := range [][]string{e.ExceptUsers, e.ExceptConns, {e.ConflateKey}} {
 		b = binary.AppendUvarint(b, uint64(len(list)))
@@ -53,23 +54,25 @@ func DecodeEnvelope(b []byte) (e Envelope, err error) {
 		e.Data = b[1:]
 		return e, nil
 	}
+
 	b = b[1:]
 	var lists [3][]string
 	for i := range lists {
-		n, b2, ok := uvarint(b)
+		n, rest, ok := uvarint(b)
 		if !ok {
 			return e, ErrEnvelope
 		}
-		b = b2
+		b = rest
 		for range n {
-			l, b2, ok := uvarint(b)
+			size, rest, ok := uvarint(b)
 			if !ok {
 				return e, ErrEnvelope
 			}
-			lists[i] = append(lists[i], string(b2[:l]))
-			b = b2[l:]
+			lists[i] = append(lists[i], string(rest[:size]))
+			b = rest[size:]
 		}
 	}
+
 	if len(lists[2]) != 1 {
 		return e, ErrEnvelope
 	}

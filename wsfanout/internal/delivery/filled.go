@@ -32,20 +32,23 @@ type filledSet struct {
 	at    time.Time // when the latest fill ended
 }
 
+// A filledMessage is what a filledSet remembers of a message besides its ID.
 type filledMessage struct {
 	at  time.Time
 	sum uint64         // a hash of the data
 	pos frame.Position // if set, the message was published before the fill read it
 }
 
-// matches reports whether a later record with the message's ID is that message: it has the same
-// position, publishes a row that the fill has just read, or is a retry with the same data.
+// matches reports whether a later record with the message's ID is that message. It is if it has the
+// same position, if it publishes a row that the fill has just read, or if it is a retry with the
+// same data.
 func (m filledMessage) matches(rec *wire.Record) bool {
 	age := time.Since(m.at)
 	samePosition := m.pos.Offset == rec.Offset && m.pos.Epoch == rec.Epoch.String()
 	if samePosition || (m.pos.Epoch == "" && age < publishDelay) {
 		return true
 	}
+
 	env, err := DecodeEnvelope(rec.Data)
 	return err == nil && age < follow.RepeatWindow && maphash.Bytes(filledSeed, env.Data) == m.sum
 }
@@ -59,6 +62,7 @@ func (f *filledSet) add(messages []Message, before, after uint64) {
 		f.upTo = map[string]uint64{}
 		f.end = 0
 	}
+
 	f.at = time.Now()
 	for _, m := range messages {
 		if m.Position.Epoch == "" {
@@ -75,8 +79,8 @@ func (f *filledSet) cover(id string, offset uint64) {
 	f.upTo[id], f.end = max(f.upTo[id], offset), max(f.end, offset)
 }
 
-// reach returns the highest offset that a fill can have read, or 0. The set may be nil.
-func (f *filledSet) reach() uint64 {
+// highestOffset returns the highest offset that a fill can have read, or 0. The set may be nil.
+func (f *filledSet) highestOffset() uint64 {
 	if f == nil || f.upTo == nil {
 		return 0
 	}
@@ -98,6 +102,7 @@ func (f *filledSet) passed(rec *wire.Record) {
 	if f == nil {
 		return
 	}
+
 	if rec.Offset >= f.end {
 		f.upTo = nil
 	}

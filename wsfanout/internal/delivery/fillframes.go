@@ -27,6 +27,8 @@ func (f *fillFrames) encode(topic string, messages []Message) (frames []*sock.Fr
 	return frames
 }
 
+// frameOf returns a frame with the payload, which is an existing one if a subscriber still holds
+// it.
 func (f *fillFrames) frameOf(payload []byte) *sock.Frame {
 	hash := maphash.Bytes(filledSeed, payload)
 	if ref, ok := f.byHash.Load(hash); ok {
@@ -34,6 +36,7 @@ func (f *fillFrames) frameOf(payload []byte) *sock.Frame {
 			return shared
 		}
 	}
+
 	created := sock.Text(payload)
 	ref := weak.Make(created)
 	f.byHash.Store(hash, ref)

@@ -11,9 +11,9 @@ import (
 
 // A preparedFrame is the frame of a record, encoded once for all subscribers on this node.
 type preparedFrame struct {
-	env   Envelope
+	env   Envelope // without its Data
 	frame sock.Frame
-	skip  *sock.Frame
+	skip  *sock.Frame // nil until skipFrame is called
 }
 
 // skipFrame returns the frame that advances the cursor of a subscriber that does not get the
@@ -36,7 +36,7 @@ func (e *Envelope) Excludes(c *Client) bool {
 // time. Live delivery does not use it, and it is emptied every minute.
 type frameCache struct {
 	frames map[frameKey]*preparedFrame
-	order  []frameKey
+	order  []frameKey // oldest first
 	bytes  int
 }
 
@@ -58,22 +58,25 @@ func (d *Delivery) prepareLocked(t *Topic, rec *wire.Record) *preparedFrame {
 	if rec.Kind == wire.Gap || rec.Kind == wire.Ephemeral {
 		return d.encodeLocked(t, rec)
 	}
-	k := &d.frameCache
+
+	cache := &d.frameCache
 	key := frameKey{t.name, rec.ID, rec.Position}
-	if p := k.frames[key]; p != nil {
+	if p := cache.frames[key]; p != nil {
 		return p
 	}
+
 	p := d.encodeLocked(t, rec)
-	if k.frames == nil {
-		k.frames = map[frameKey]*preparedFrame{}
+	if cache.frames == nil {
+		cache.frames = map[frameKey]*preparedFrame{}
 	}
-	k.frames[key] = p
-	k.order = append(k.order, key)
-	k.bytes += p.frame.Len()
-	for len(k.order) > 1 && (k.bytes > maxCachedBytes || len(k.order) > maxCachedFrames) {
-		k.bytes -= k.frames[k.order[0]].frame.Len()
-		delete(k.frames, k.order[0])
-		k.order[0], k.order = frameKey{}, k.order[1:]
+	cache.frames[key] = p
+	cache.order = append(cache.order, key)
+	cache.bytes += p.frame.Len()
+
+	for len(cache.order) > 1 && (cache.bytes > maxCachedBytes || len(cache.order) > maxCachedFrames) {
+		cache.bytes -= cache.frames[cache.order[0]].frame.Len()
+		delete(cache.frames, cache.order[0])
+		cache.order[0], cache.order = frameKey{}, cache.order[1:]
 	}
 	return p
 }
@@ -83,6 +86,7 @@ func (d *Delivery) encodeLocked(t *Topic, rec *wire.Record) *preparedFrame {
 	if rec.Kind == wire.Gap {
 		return nil
 	}
+
 	env, err := DecodeEnvelope(rec.Data)
 	b := t.shard.text[:0]
 	if rec.Kind == wire.Ephemeral {
@@ -96,9 +100,11 @@ func (d *Delivery) encodeLocked(t *Topic, rec *wire.Record) *preparedFrame {
 		}
 		b = frame.AppendMessage(b, frame.Message, t.name, t.epochText(rec.Epoch), rec.Offset, rec.ID, env.Data)
 	}
+
 	if cap(b) <= 64<<10 {
 		t.shard.text = b
 	}
+
 	env.Data = nil // the frame has a copy
 	p := &preparedFrame{env: env}
 	p.frame.SetText(b)

@@ -19,7 +19,7 @@ const fillTimeout = 30 * time.Second
 
 const (
 	maxConcurrentFills = 8
-	closeTryLater      = 1013
+	closeTryLater      = 1013 // the WebSocket close code "Try Again Later"
 )
 
 // A gapFiller queues the gaps that wait for the application's FillGap. There is at most one current
@@ -29,27 +29,31 @@ type gapFiller struct {
 	frames fillFrames
 
 	// These fields change only while all of delivery is locked.
-	fn       FillFunc // nil if the hub does not fill gaps
-	pages    PageFunc // nil unless fn is the outbox's
-	gaps     fillLane
-	backlogs fillLane  // gaps that the outbox has postponed
-	readers  fillLane  // pages
-	answered time.Time // when a call last returned messages or ErrUnfilled
+	fn    FillFunc // nil if the hub does not fill gaps
+	pages PageFunc // nil unless fn is the outbox's
+
+	// A fill that waits for a backlog of the outbox holds its worker for a long time. Each kind of
+	// call therefore has its own workers.
+	gaps      fillQueue
+	backlogs  fillQueue // gaps that the outbox has postponed
+	pageReads fillQueue
+
+	respondedAt time.Time // when a call last returned messages or ErrUnfilled
 }
 
-// A fillLane is a queue that up to maxConcurrentFills workers of its own serve in order.
-type fillLane struct {
-	queue   []*pendingFill
+// A fillQueue is a queue that up to maxConcurrentFills workers of its own serve in order.
+type fillQueue struct {
+	waiting []*pendingFill
 	pruneAt int // the length at which obsolete gaps are removed from the queue
 	workers int
 }
 
-// A pendingFill is a gap that waits for FillGap.
+// A pendingFill is a gap that waits for FillGap, or a page that waits to be read.
 type pendingFill struct {
 	sub    *Subscriber
 	id     home.ClientID // the subscriber's ID at the gap; if it changes, the gap is obsolete
 	gap    Gap
-	report frame.Server
+	report frame.Server // the frame that reports the gap to the client
 	page   *pageRequest // if set, it replaces gap and report
 	queued time.Time
 }
@@ -73,22 +77,26 @@ func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) 
 }
 
 // queueFillLocked hands p to a worker and suspends its subscriber, unless the hub is stopping.
-func (d *Delivery) queueFillLocked(lane *fillLane, p *pendingFill) bool {
-	if lane.workers < maxConcurrentFills {
-		if !d.cfg.Spawn(func(ctx context.Context) { d.fillGaps(ctx, lane) }) {
+func (d *Delivery) queueFillLocked(q *fillQueue, p *pendingFill) bool {
+	if q.workers < maxConcurrentFills {
+		if !d.cfg.Spawn(func(ctx context.Context) { d.fillGaps(ctx, q) }) {
 			return false
 		}
-		lane.workers++
+		q.workers++
 	}
-	if len(lane.queue) >= lane.pruneAt {
-		lane.queue = slices.DeleteFunc(lane.queue, func(p *pendingFill) bool { return d.attached[p.id] != p.sub })
-		lane.pruneAt = 2*len(lane.queue) + maxConcurrentFills
+
+	// A subscriber that ends or attaches again leaves an obsolete entry. Such entries are removed
+	// whenever the queue has doubled.
+	if len(q.waiting) >= q.pruneAt {
+		q.waiting = slices.DeleteFunc(q.waiting, func(p *pendingFill) bool { return d.attached[p.id] != p.sub })
+		q.pruneAt = 2*len(q.waiting) + maxConcurrentFills
 	}
 
 	s := p.sub
 	p.id = s.id
 	p.queued = time.Now()
-	lane.queue = append(lane.queue, p)
+	q.waiting = append(q.waiting, p)
+
 	s.state = stateFilling
 	s.replay = true
 	s.slow = false
@@ -97,15 +105,15 @@ func (d *Delivery) queueFillLocked(lane *fillLane, p *pendingFill) bool {
 }
 
 // fillGaps is a worker. It returns when the queue is empty.
-func (d *Delivery) fillGaps(ctx context.Context, lane *fillLane) {
+func (d *Delivery) fillGaps(ctx context.Context, q *fillQueue) {
 	for {
 		var p *pendingFill
 		var fill FillFunc
 		fillCtx := ctx
 		d.WithLock(func() {
-			p = d.nextFillLocked(lane)
+			p = d.nextFillLocked(q)
 			fill = d.filler.fn
-			if lane == &d.filler.gaps && d.filler.pages != nil {
+			if q == &d.filler.gaps && d.filler.pages != nil {
 				fillCtx = context.WithValue(ctx, postponeKey{}, true)
 			}
 		})
@@ -117,7 +125,7 @@ func (d *Delivery) fillGaps(ctx context.Context, lane *fillLane) {
 			records, err := d.filler.readPage(ctx, p)
 			d.do(func() {
 				if err == nil {
-					d.filler.answered = time.Now()
+					d.filler.respondedAt = time.Now()
 				}
 				d.finishPageLocked(p, records)
 			})
@@ -134,7 +142,7 @@ func (d *Delivery) fillGaps(ctx context.Context, lane *fillLane) {
 			}
 
 			if err == nil || errors.Is(err, ErrUnfilled) {
-				d.filler.answered = time.Now()
+				d.filler.respondedAt = time.Now()
 			}
 			d.finishFillLocked(p, messages, frames, err, before)
 		})
@@ -143,14 +151,15 @@ func (d *Delivery) fillGaps(ctx context.Context, lane *fillLane) {
 
 // nextFillLocked takes a gap from the queue, or ends the worker and returns nil. While FillGap only
 // fails or hangs, it reports the gaps that have waited for fillTimeout as unfilled.
-func (d *Delivery) nextFillLocked(lane *fillLane) *pendingFill {
-	for len(lane.queue) > 0 {
-		p := lane.queue[0]
-		lane.queue[0], lane.queue = nil, lane.queue[1:]
+func (d *Delivery) nextFillLocked(q *fillQueue) *pendingFill {
+	for len(q.waiting) > 0 {
+		p := q.waiting[0]
+		q.waiting[0], q.waiting = nil, q.waiting[1:]
 		if d.attached[p.id] != p.sub {
 			continue
 		}
-		if min(time.Since(p.queued), time.Since(d.filler.answered)) < fillTimeout {
+
+		if min(time.Since(p.queued), time.Since(d.filler.respondedAt)) < fillTimeout {
 			return p
 		}
 		if p.page != nil {
@@ -159,8 +168,9 @@ func (d *Delivery) nextFillLocked(lane *fillLane) *pendingFill {
 			d.finishFillLocked(p, nil, nil, context.DeadlineExceeded, cursor.Position{})
 		}
 	}
-	lane.queue = nil
-	lane.workers--
+
+	q.waiting = nil
+	q.workers--
 	return nil
 }
 
@@ -175,22 +185,26 @@ func (d *Delivery) finishFillLocked(
 	if d.attached[p.id] != s {
 		return
 	}
+
 	filled := err == nil
 	if !filled && s.conn.HasDevice && !errors.Is(err, ErrUnfilled) {
 		// The client cannot reload its state, and an Ack would move its cursor past the gap.
 		s.conn.Sock.Close(closeTryLater, "the missed messages cannot be read now")
 		return
 	}
+
 	report.Filled = filled
 	if filled {
 		report.Fills = len(messages)
 	}
+
 	after, _ := d.up.Position(topic)
 	s.filled.add(messages, before.Offset, after.Offset)
 	if filled && follow.IsLoss(p.gap.Reason) {
 		// The client's last message may have been published again.
 		s.filled.cover(p.gap.After, after.Offset)
 	}
+
 	s.fills = append([]*sock.Frame{sock.Text(frame.Marshal(report))}, frames...)
 	for _, m := range messages {
 		if m.ID != "" {

@@ -82,6 +82,8 @@ func (d *Delivery) measureLagLocked() (clients int, topic string) {
 // lagHorizon returns the lag above which the exact value does not matter.
 func (s *Subscriber) lagHorizon() time.Duration { return cmp.Or(s.topic.opts.MaxLag, notableLag) }
 
+// sampleLagLocked notes the topic's current end for a subscriber that is behind. It keeps about
+// lagSamples samples, spread over the lagHorizon.
 func (d *Delivery) sampleLagLocked(s *Subscriber) {
 	if s.conn.Paused() { // The hub withholds the messages, and the client may catch up at once.
 		s.lag = nil
@@ -107,7 +109,7 @@ func (d *Delivery) sampleLagLocked(s *Subscriber) {
 // measurement.
 func (d *Delivery) lagLocked(s *Subscriber) time.Duration {
 	if len(s.fills) == 0 { // Until then, the position is ahead of what the client has.
-		reached := max(s.pos.Offset, s.filled.reach())
+		reached := max(s.pos.Offset, s.filled.highestOffset())
 		s.lag = slices.DeleteFunc(s.lag, func(l lagSample) bool { return l.offset <= reached })
 	}
 

@@ -9,10 +9,10 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// turnSize is how many subscribers are served in one turn, so that a large broadcast does not block
-// small topics. A topic with more subscribers is large. The worker, ServeLarge, gives the large
-// topics their turns in rotation.
-const turnSize = 256
+// batchSize is how many subscribers are served in one batch, so that a large broadcast does not
+// block small topics. A topic with more subscribers is large. The worker, ServeLarge, serves the
+// large topics in rotation, one batch at a time.
+const batchSize = 256
 
 // A Topic is a topic with subscribers on this node. The exec of its shard guards it. The
 // events of a small topic are delivered at once, and those of a large one wait in its queue.
@@ -22,9 +22,9 @@ type Topic struct {
 	opts   Options
 	Subs   []*Subscriber
 	queue  []*topicEvent
-	served int  // subs[:served] have received queue[0]
-	listed bool // the topic is in shard.large
-	full   bool // the topic is in delivery.fullTopics
+	served int  // Subs[:served] have received queue[0]
+	listed bool // the topic is in Shard.large
+	full   bool // the topic is in Delivery.fullTopics
 
 	epoch       cursor.Term // the epoch of the last record; see epochText
 	epochString string
@@ -46,7 +46,7 @@ type topicEvent struct {
 // lane returns the writer lane for the topic's frames. Large topics use their own, so that a
 // broadcast does not delay small topics.
 func (t *Topic) lane() sock.Lane {
-	if len(t.Subs) > turnSize {
+	if len(t.Subs) > batchSize {
 		return sock.Bulk
 	}
 	return sock.Direct
@@ -82,19 +82,22 @@ func (d *Delivery) handleEventLocked(topic string, e topicEvent) {
 	switch {
 	case t == nil:
 		return
-	case len(t.queue) == 0 && (e.answer != nil || len(t.Subs) <= turnSize):
+	case len(t.queue) == 0 && (e.answer != nil || len(t.Subs) <= batchSize):
+		// The event does not outlive this call, so it can borrow the shard's slice for its frames.
 		e.frames = t.shard.frames[:0]
 		d.fanOutLocked(t, &e, 0, len(t.Subs))
 		clear(e.frames)
 		t.shard.frames = e.frames
 		return
 	}
+
 	t.queue = append(t.queue, new(e))
 	d.backlog.Add(1)
 	if !t.full && len(t.queue) >= maxTopicQueue {
 		t.full = true
 		d.fullTopics.Store(topic, make(chan struct{}))
 	}
+
 	if !t.listed {
 		t.listed = true
 		t.shard.large = append(t.shard.large, t)
@@ -116,14 +119,14 @@ type drainedConns struct {
 	conns []*Client
 }
 
-// drainedPerTurn is how many drained connections are resumed in one turn.
-const drainedPerTurn = 4
+// drainedPerBatch is how many drained connections are resumed between two batches.
+const drainedPerBatch = 4
 
 // serveDrained resumes some drained sockets and reports whether there were any.
 func (d *Delivery) serveDrained() bool {
 	d.drained.Lock()
-	n := min(drainedPerTurn, len(d.drained.conns))
-	var some [drainedPerTurn]*Client
+	n := min(drainedPerBatch, len(d.drained.conns))
+	var some [drainedPerBatch]*Client
 	copy(some[:], d.drained.conns[:n])
 	clear(d.drained.conns[:n])
 	d.drained.conns = d.drained.conns[n:]
@@ -131,9 +134,11 @@ func (d *Delivery) serveDrained() bool {
 		d.drained.conns = nil
 	}
 	d.drained.Unlock()
+
 	if n == 0 {
 		return false
 	}
+
 	d.WithLock(func() {
 		for _, c := range some[:n] {
 			d.resumeLocked(c)
@@ -149,6 +154,8 @@ func (d *Delivery) fanOutLocked(t *Topic, e *topicEvent, from, to int) {
 		d.handleAnswerLocked(e.answer)
 		return
 	}
+
+	// The event's first batch encodes the records, and later batches use the same frames.
 	if len(e.frames) == 0 {
 		t.traffic.messages += uint32(len(e.deliver.Records))
 		for _, rec := range e.deliver.Records {
@@ -157,68 +164,77 @@ func (d *Delivery) fanOutLocked(t *Topic, e *topicEvent, from, to int) {
 			d.keepEphemeralLocked(t, rec, p)
 		}
 	}
+
 	lane := t.lane()
 	for _, s := range t.Subs[from:to] {
 		d.deliverLocked(s, e, lane)
 	}
 }
 
-// nextBusy returns the next shard in turn whose large topics have queued events, or nil.
+// nextBusy returns the next shard in the rotation whose large topics have queued events, or nil.
 func (d *Delivery) nextBusy() *Shard {
-	first := int(d.nextTurn.Load())
+	first := int(d.nextShard.Load())
 	for i := first; i < first+Shards; i++ {
 		if s := &d.shards[i%Shards]; s.busy.Load() {
-			d.nextTurn.Store(int64(i+1) % Shards)
+			d.nextShard.Store(int64(i+1) % Shards)
 			return s
 		}
 	}
 	return nil
 }
 
-// serveTurn gives the next large topic one turn and reports whether there was such a topic. It
-// locks all of delivery only if the topic's next event is an answer or contains a gap.
-func (d *Delivery) serveTurn() bool {
+// serveBatch delivers one batch of the next large topic and reports whether there was such a topic.
+// It locks all of delivery only if the topic's next event is an answer or contains a gap.
+func (d *Delivery) serveBatch() bool {
 	s := d.nextBusy()
 	if s == nil {
 		return false
 	}
+
 	s.exec.Lock()
 	d.drainShardLocked(s)
 	needsAll := len(s.large) > 0 && len(s.large[0].queue) > 0 && !onlyMessages(s.large[0].queue[0].deliver)
 	if !needsAll {
-		d.serveTurnLocked(s)
+		d.serveBatchLocked(s)
 	}
 	s.exec.Unlock()
+
 	if needsAll {
-		d.WithLock(func() { d.serveTurnLocked(s) })
+		d.WithLock(func() { d.serveBatchLocked(s) })
 	}
-	d.FlushShard(s) // new events and steps do not wait for the next turn
+
+	// New events and steps do not wait for the next batch.
+	d.FlushShard(s)
 	d.Flush()
 	return true
 }
 
-// serveTurnLocked delivers the oldest event of the shard's next large topic to up to turnSize
+// serveBatchLocked delivers the oldest event of the shard's next large topic to up to batchSize
 // subscribers, or to fewer if the event has several records. If the topic has more to deliver, it
 // moves to the end of the rotation.
-func (d *Delivery) serveTurnLocked(s *Shard) {
+func (d *Delivery) serveBatchLocked(s *Shard) {
 	if len(s.large) == 0 {
 		return
 	}
+
 	t := s.large[0]
 	s.large = append(s.large[:0], s.large[1:]...)
+
 	if len(t.queue) > 0 {
 		e := t.queue[0]
-		n := turnSize
+		n := batchSize
 		if e.deliver != nil {
-			n = max(1, turnSize/max(1, len(e.deliver.Records)))
+			n = max(1, batchSize/max(1, len(e.deliver.Records)))
 		}
 		to := min(len(t.Subs), t.served+n)
 		if e.answer != nil {
 			to = len(t.Subs)
 		}
+
 		from := t.served
 		t.served = to
 		d.fanOutLocked(t, e, from, to)
+
 		if t.served >= len(t.Subs) {
 			t.served = 0
 			t.queue[0] = nil
@@ -227,6 +243,7 @@ func (d *Delivery) serveTurnLocked(s *Shard) {
 			d.unblockPublishersLocked(t)
 		}
 	}
+
 	t.listed = len(t.queue) > 0
 	if t.listed {
 		s.large = append(s.large, t)
@@ -236,8 +253,8 @@ func (d *Delivery) serveTurnLocked(s *Shard) {
 	s.busy.Store(len(s.large) > 0)
 }
 
-// ServeLarge is the worker goroutine. It alternates between the turns of large topics and resuming
-// drained connections until ctx ends.
+// ServeLarge is the worker goroutine. It alternates between the batches of large topics and
+// resuming drained connections until ctx ends.
 func (d *Delivery) ServeLarge(ctx context.Context) {
 	for {
 		select {
@@ -245,13 +262,14 @@ func (d *Delivery) ServeLarge(ctx context.Context) {
 			return
 		case <-d.wakeLarge:
 		}
-		var turn sock.TimeSlice
-		turn.Begin()
+
+		var slice sock.TimeSlice
+		slice.Begin()
 		d.pool.Cork(true)
 		for more := true; more && ctx.Err() == nil; {
-			more = d.serveTurn()
+			more = d.serveBatch()
 			more = d.serveDrained() || more
-			turn.Yield()
+			slice.Yield()
 		}
 		d.pool.Cork(false)
 	}
@@ -271,6 +289,7 @@ func (d *Delivery) ThrottlePublisher(ctx context.Context, topic string) {
 		if !full {
 			return
 		}
+
 		select {
 		case <-space.(chan struct{}):
 		case <-ctx.Done():
@@ -284,7 +303,7 @@ func (d *Delivery) ThrottlePublisher(ctx context.Context, topic string) {
 // ThrottlePeer makes the goroutine that receives from a peer or the broker serve large topics while
 // delivery lags far behind. That keeps it from receiving more.
 func (d *Delivery) ThrottlePeer() {
-	for d.backlog.Load() > maxBacklog && d.serveTurn() {
+	for d.backlog.Load() > maxBacklog && d.serveBatch() {
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Subscribers leave between two turns of a broadcast, at times until only served ones remain.
+// Subscribers leave between two batches of a broadcast, at times until only served ones remain.
 func TestRemoveKeepsTheOtherSubscribersInPlace(t *testing.T) {
 	const size = 5
 	for served := range size + 1 {

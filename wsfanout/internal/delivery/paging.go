@@ -51,7 +51,7 @@ func (d *Delivery) startPageLocked(s *Subscriber, closes bool) bool {
 	if s.page != nil {
 		r.lastID = s.page.lastID
 	}
-	return d.queueFillLocked(&d.filler.readers, &pendingFill{sub: s, page: r})
+	return d.queueFillLocked(&d.filler.pageReads, &pendingFill{sub: s, page: r})
 }
 
 // readPage runs a request and logs its failure.

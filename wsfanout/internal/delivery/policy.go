@@ -43,6 +43,7 @@ type keptEphemeral struct {
 	frame  *preparedFrame
 }
 
+// policy returns the topic's SlowPolicy, except that a Subscription always has Resume.
 func (s *Subscriber) policy() SlowPolicy {
 	if s.conn.InProcess {
 		return Resume
@@ -112,6 +113,7 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 			newest[p.env.ConflateKey] = rec.Offset
 		}
 	}
+
 	// Each run of superseded records in one epoch becomes a single skip frame.
 	run := 0
 	end := (*wire.Record)(nil)
@@ -119,26 +121,31 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 		if run == 0 {
 			return true
 		}
+
 		f := sock.Text(frame.Marshal(frame.Server{Type: frame.Skip, Topic: s.topic.name, N: run, Epoch: end.Epoch.String(), Offset: end.Offset}))
 		if !s.conn.Sock.Offer(f, lane) {
 			return false
 		}
+
 		s.pos = end.Position
 		run = 0
 		return true
 	}
+
 	for _, rec := range records {
 		p := d.prepareLocked(s.topic, rec)
 		superseded := p != nil && p.env.ConflateKey != "" && newest[p.env.ConflateKey] > rec.Offset && rec.Offset > s.pos.Offset
 		if run > 0 && (!superseded || end.Epoch != rec.Epoch) && !sendSkip() {
 			return false
 		}
+
 		if superseded {
 			run = run + 1
 			end = rec
 			d.Count.Conflated.Add(1)
 			continue
 		}
+
 		if s.state == stateLive && !d.sendRecordLocked(s, rec, p, lane) {
 			return false
 		}
@@ -152,10 +159,12 @@ func (d *Delivery) sendEphemeralLocked(s *Subscriber, p *preparedFrame, lane soc
 	if p == nil || (s.state != stateLive && s.state != stateBehind) || p.env.Excludes(s.conn) {
 		return
 	}
+
 	if s.firstMissed == 0 && !s.conn.Paused() && s.conn.Sock.OfferOnce(&p.frame, lane) {
 		d.Count.Delivered.Add(1)
 		return
 	}
+
 	d.Count.Dropped.Add(1)
 	if t := s.topic; s.policy() == Conflate && p.env.ConflateKey != "" {
 		if s.firstMissed == 0 {
@@ -171,9 +180,11 @@ func (d *Delivery) keepEphemeralLocked(t *Topic, rec *wire.Record, p *preparedFr
 	if rec.Kind != wire.Ephemeral || t.opts.Slow != Conflate || p == nil || p.env.ConflateKey == "" {
 		return
 	}
+
 	if len(t.kept) >= maxKeptEphemerals || t.kept == nil {
 		t.kept = map[string]*keptEphemeral{}
 	}
+
 	t.keptCount++
 	t.kept[p.env.ConflateKey] = &keptEphemeral{t.keptCount, time.Now(), p}
 }
@@ -181,16 +192,18 @@ func (d *Delivery) keepEphemeralLocked(t *Topic, rec *wire.Record, p *preparedFr
 // sendMissedLocked delivers the newest missed ephemeral message of each key.
 func (d *Delivery) sendMissedLocked(s *Subscriber) {
 	for from := s.firstMissed; from != 0; {
+		// Find the oldest kept message that the subscriber lacks and that has not expired.
 		var next *keptEphemeral
-		for _, l := range s.topic.kept {
-			if l.number >= from && (next == nil || l.number < next.number) && time.Since(l.at) < keptEphemeralTTL {
-				next = l
+		for _, kept := range s.topic.kept {
+			if kept.number >= from && (next == nil || kept.number < next.number) && time.Since(kept.at) < keptEphemeralTTL {
+				next = kept
 			}
 		}
 		if next == nil {
 			s.firstMissed = 0
 			return
 		}
+
 		if !next.frame.env.Excludes(s.conn) {
 			if !s.conn.Sock.Offer(&next.frame.frame, sock.Direct) {
 				s.firstMissed = next.number

@@ -19,10 +19,10 @@ func (p Probe) LocksExcept(shard int) []*sync.Mutex {
 // Queued returns the number of waiting steps, and of events in the queues of large topics.
 func (p Probe) Queued() (steps, events int) { return p.D.queued(), int(p.D.backlog.Load()) }
 
-// TurnLocked runs the steps and one turn of a large topic.
+// TurnLocked runs the steps and one batch of a large topic.
 func (p Probe) TurnLocked() {
 	p.D.drainLocked()
-	p.D.serveTurnLocked(p.D.nextBusy())
+	p.D.serveBatchLocked(p.D.nextBusy())
 }
 
 // RewindLocked moves the subscribers of a topic back by one message.

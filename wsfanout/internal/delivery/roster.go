@@ -23,11 +23,13 @@ func (d *Delivery) RenameMemberLocked(c *Client, topic string, rename func(old s
 	if c.PerConn == nil || c.PerConn.ByTopic[topic] == "" {
 		return
 	}
+
 	old := c.PerConn.ByTopic[topic]
 	name := rename(old)
 	if name == old {
 		return
 	}
+
 	c.PerConn.ByTopic[topic] = name
 	d.presence.Rename(time.Now(), presence.ConnsOf(topic), old, name)
 	d.flushPresenceLocked()
@@ -39,12 +41,14 @@ func (d *Delivery) flushPresenceLocked() {
 	for _, s := range out.Sends {
 		d.up.SendPresence(s.To, s.Message)
 	}
+
 	for _, users := range out.Responses {
 		if response := d.queries[users.QueryID]; response != nil && !users.NotLeader {
 			delete(d.queries, users.QueryID)
 			response <- users
 		}
 	}
+
 	for _, change := range out.Changes {
 		topic, conns := presence.TopicOf(change.Topic)
 		if t := d.Topics[topic]; t != nil {
@@ -53,6 +57,7 @@ func (d *Delivery) flushPresenceLocked() {
 	}
 }
 
+// presenceFrame returns the frame for a topic's whole roster, or for a change of it.
 func presenceFrame(topic string, u presence.Users) *sock.Frame {
 	f := frame.Server{Type: frame.Presence, Topic: topic, Count: u.Count, Full: u.All}
 	if u.All {
@@ -64,12 +69,15 @@ func presenceFrame(topic string, u presence.Users) *sock.Frame {
 	return sock.Text(frame.Marshal(f))
 }
 
-// announceLocked sends a change of a topic's users or connections to those who are told of them.
+// announceLocked sends a change of presence to a topic's subscribers. With conns, the change lists
+// connections and goes to the clients that have PerConn. Otherwise it lists users and goes to the
+// other clients.
 func (d *Delivery) announceLocked(t *Topic, conns bool, change *sock.Frame) {
 	for _, s := range t.Subs {
 		if conns != (s.conn.PerConn != nil) {
 			continue
 		}
+
 		if !s.hasRoster {
 			d.sendRosterLocked(s)
 		} else if s.conn.Paused() || !s.conn.Sock.Offer(change, t.lane()) {
@@ -86,6 +94,7 @@ func (d *Delivery) sendRosterLocked(s *Subscriber) {
 		s.conn.InProcess {
 		return
 	}
+
 	name := s.topic.name
 	if s.conn.PerConn != nil {
 		name = presence.ConnsOf(name)
@@ -101,7 +110,7 @@ func (d *Delivery) sendRosterLocked(s *Subscriber) {
 // presenceRetry is the interval at which a query is repeated until the topic's leader responds.
 const presenceRetry = 250 * time.Millisecond
 
-// QueryPresence asks the topic's leader for its users, and repeats the query until a leader
+// QueryPresence requests a topic's users from its leader, and repeats the query until a leader
 // responds.
 func (d *Delivery) QueryPresence(ctx context.Context, topic string, countOnly bool) (presence.Users, error) {
 	response := make(chan presence.Users, 1)
@@ -112,6 +121,7 @@ func (d *Delivery) QueryPresence(ctx context.Context, topic string, countOnly bo
 		d.queries[id] = response
 	})
 	defer d.WithLock(func() { delete(d.queries, id) })
+
 	for {
 		d.UpdatePresence(func(t *presence.Tracker) { t.Query(id, topic, countOnly) })
 		select {

@@ -27,6 +27,7 @@ func (d *Delivery) AttachForServerLocked(c *Client, topic string, opts Options) 
 	if c.Subs[topic] != nil {
 		return nil
 	}
+
 	err := d.AttachLocked(c, topic, opts, cursor.Cursor{}, 0)
 	if s := c.Subs[topic]; s != nil {
 		s.start = &startPoint{marker: s.lastID}
@@ -48,6 +49,8 @@ func (d *Delivery) AttachForClientLocked(
 	if s != nil && s.start != nil && at.IsZero() {
 		byServer = *s.start
 	}
+
+	// The request is for the last messages.
 	if r != nil && !byServer.late && r.covers(byServer.pos) && r.covers(at.Pos) {
 		err := d.AttachLocked(c, topic, opts, cursor.Cursor{Pos: r.From}, ref)
 		s = c.Subs[topic]
@@ -57,12 +60,16 @@ func (d *Delivery) AttachForClientLocked(
 		}
 		return err
 	}
+
+	// The client has its own cursor, or there is no start point.
 	if s != nil && !at.IsZero() {
 		s.start = nil
 	}
 	if s == nil || s.start == nil {
 		return d.AttachLocked(c, topic, opts, at, ref)
 	}
+
+	// The client takes over the server's subscription.
 	err := d.AttachLocked(c, topic, opts, cursor.Cursor{Pos: s.start.pos}, ref)
 	s.lastID = s.start.marker
 	s.start.claimed = true
@@ -72,16 +79,18 @@ func (d *Delivery) AttachForClientLocked(
 // applyStartPoint records the position of the leader's answer in s.start, and returns the answer as
 // the client must see it: a fresh subscription, or a gap if it started late.
 func (s *Subscriber) applyStartPoint(a home.Answer) *home.Answer {
-	o := s.start
-	if o.claimed {
+	start := s.start
+	if start.claimed {
 		s.start = nil
 	}
-	if a.Kind == home.Gapped && !o.recent {
+
+	if a.Kind == home.Gapped && !start.recent {
 		return &a
 	}
-	o.pos = a.Start
+
+	start.pos = a.Start
 	a.Kind = home.Fresh
-	if o.late {
+	if start.late {
 		s.pos = cursor.Position{}
 		a.Kind = home.Gapped
 		a.Reason = home.ReasonUnverified
@@ -99,9 +108,11 @@ func (d *Delivery) sendOlderLocked(s *Subscriber, response frame.Server, older [
 		s.fills = append(s.fills, sock.Text(b))
 		s.lastID = m.ID
 	}
+
 	s.state = stateBehind
-	s.answered = true
+	s.responded = true
 	s.filled = &filledSet{}
+
 	d.sendRosterLocked(s)
 	d.catchUpLocked(s)
 }
@@ -135,7 +146,7 @@ func (c *Client) MarkLateLocked(topics []string) (late *Subscriber) {
 	return late
 }
 
-// A RecentStart is where a subscription begins that asks for a topic's last messages.
+// A RecentStart is where a subscription begins that requests a topic's last messages.
 type RecentStart struct {
 	From   cursor.Position // the record before those messages, or an unknown one for all records
 	Offset uint64          // the offset of that record

@@ -14,11 +14,11 @@ import (
 // delivery and of a Conn, and it must not call upstream.
 type Shard struct {
 	mu     sync.Mutex
-	events []*home.Deliver // the queue; its events precede all of delivery.steps
+	events []*home.Deliver // the queue; its events precede all of Delivery.steps
 
 	exec   sync.Mutex
 	spare  []*home.Deliver  // an empty buffer that is swapped with events
-	large  []*Topic         // topics with queued events, in the order of their turns
+	large  []*Topic         // topics with queued events, in the order in which they are served
 	behind []*Subscriber    // those whose lag is measured
 	text   []byte           // scratch space for a frame
 	frames []*preparedFrame // scratch space for topicEvent.frames
@@ -42,6 +42,7 @@ func (d *Delivery) EnqueueInShard(s *Shard, e home.Event) bool {
 	if !onlyMessages(deliver) {
 		return false
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if d.pending.Load() > 0 { // read under mu, so that lockShards leaves no event behind
@@ -57,8 +58,8 @@ func (s *Shard) queued() int {
 	return len(s.events)
 }
 
-// FlushShard delivers the shard's events. It waits for other publishers, but not for the turns of a
-// large topic unless the queue is long.
+// FlushShard delivers the shard's events. It waits for other publishers, but not for the batches of
+// a large topic unless the queue is long.
 func (d *Delivery) FlushShard(s *Shard) {
 	if !s.busy.Load() {
 		s.exec.Lock()
@@ -78,9 +79,11 @@ func (d *Delivery) drainShardLocked(s *Shard) {
 	s.events = s.spare
 	s.spare = nil
 	s.mu.Unlock()
+
 	for _, e := range events {
 		d.handleEventLocked(e.Topic, topicEvent{deliver: e})
 	}
+
 	clear(events)
 	if cap(events) <= MaxQueuedSteps {
 		s.spare = events[:0]

@@ -16,9 +16,9 @@ import (
 // A subscriberState says where a subscriber gets its next records from. The ring is this node's
 // buffer of the topic's retained records. The transitions are:
 //
-//	attaching → live       the engine's answer has arrived (R16, R18)
+//	attaching → live       the engine's answer has arrived
 //	attaching → filling    the answer reports a gap, and the hub fills gaps
-//	live      → behind     the socket is full, or the connection is held
+//	live      → behind     the socket is full, or the connection is paused
 //	live      → filling    the topic has a gap, and the hub fills gaps
 //	behind    → filling    pos has left the ring, and a store may have the next page
 //	filling   → behind     FillGap or the store has returned; its messages are sent first
@@ -26,6 +26,9 @@ import (
 //	                       or skips to it with a gap
 //	any       → attaching  the client subscribes again, a record does not follow pos, or pos has
 //	                       left the ring and the SlowPolicy does not close the connection
+//
+// The answer comes from the topic's leader (R16), or from this node's ring if that has the client's
+// position (R18).
 //
 // In every state, each record up to pos has been queued for the socket, skipped with a frame that
 // says so, or covered by a gap report.
@@ -55,10 +58,10 @@ type Subscriber struct {
 	awaitingDrain bool            // resumeLocked must visit it
 	reattached    bool            // the hub attached it again, unknown to the client
 	notStored     bool            // it did so because the store lacks the next record
-	answered      bool            // the response to the client's request has been queued
+	responded     bool            // the response to the client's request has been queued
 	hasRoster     bool            // the client has the current presence roster
 	index         int             // its index in topic.Subs
-	replay        bool            // it is behind because of a resume, a fill or a hold
+	replay        bool            // it is behind because of a resume, a fill or a pause
 	slow          bool            // it is behind because the client reads too slowly
 	lagTracked    bool            // it is in its shard's list of those that are behind
 	lag           []lagSample     // oldest first
@@ -74,20 +77,24 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 	if c.Unregistered || (c.Subs[topic] == nil && c.Sock.Closing()) {
 		return nil
 	}
+
 	s := c.Subs[topic]
 	if s == nil {
 		if len(c.Subs) >= c.Owner.MaxTopics() {
 			return fmt.Errorf("%w: at most %d", ErrTooManyTopics, c.Owner.MaxTopics())
 		}
+
 		t := d.Topics[topic]
 		if t == nil {
 			t = &Topic{name: topic, shard: &d.shards[d.up.ShardIndex(topic)], opts: opts}
 			d.Topics[topic] = t
 		}
+
 		s = &Subscriber{conn: c, topic: t}
 		c.Subs[t.name] = s
 		t.add(s)
 		c.Owner.Subscribed(s)
+
 		if !t.opts.Hidden && c.hasPresence() {
 			d.presence.Join(time.Now(), topic, c.Owner.User(), t.opts.Told)
 			if m := c.PerConn; m != nil && t.opts.Told {
@@ -107,7 +114,7 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 	// The new request waits for its response, and then replays from its cursor.
 	s.state = stateAttaching
 	s.ref = ref
-	s.answered = false
+	s.responded = false
 	s.reattached = false
 	s.replay = true
 	s.lastID = at.Last
@@ -145,13 +152,14 @@ func (d *Delivery) newStartMarkerLocked() string {
 	return startMarker(time.Now())
 }
 
-// DetachLocked ends a subscription without telling the client.
+// DetachLocked ends a subscription without notifying the client.
 func (d *Delivery) DetachLocked(s *Subscriber) {
 	delete(s.conn.Subs, s.topic.name)
 	delete(d.attached, s.id)
 	t := s.topic
 	t.remove(s)
 	d.startedLocked(s)
+
 	if s.conn.hasPresence() {
 		d.presence.Leave(time.Now(), t.name, s.conn.Owner.User())
 	}
@@ -159,6 +167,7 @@ func (d *Delivery) DetachLocked(s *Subscriber) {
 		d.presence.Leave(time.Now(), presence.ConnsOf(t.name), m.ByTopic[t.name])
 		delete(m.ByTopic, t.name)
 	}
+
 	if len(t.Subs) == 0 {
 		d.dropTopicLocked(t)
 	}
@@ -173,28 +182,35 @@ func (d *Delivery) startedLocked(s *Subscriber) {
 	}
 }
 
-// handleAnswerLocked handles the engine's answer to Attach. It tells the client whether the
+// handleAnswerLocked handles the engine's answer to Attach. It reports to the client whether the
 // subscription is fresh, has resumed or begins with a gap, and sends the records that the answer
-// holds. After reattachLocked, the client is told only of a gap.
+// holds. After reattachLocked, it reports only a gap.
 func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 	s := d.attached[a.Client]
 	if s == nil {
 		return
 	}
+
 	c := s.conn
 	d.startedLocked(s)
+
 	var older []Message
 	if s.start != nil && !s.reattached {
 		older = s.start.older
 		a = s.applyStartPoint(*a)
 	}
+
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
 	if c.Translated {
 		f.Span = spanOf(a)
 	}
+
+	// After a gap, reportGapLocked moves the position, because it needs the old one to describe the
+	// gap.
 	if a.Kind != home.Gapped {
 		s.pos = a.Start
 	}
+
 	switch {
 	case a.Kind == home.Gapped && s.reattached:
 		if !s.notStored && d.pageOverGapLocked(s, a.Reason) {
@@ -206,6 +222,7 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 			return
 		}
 	case s.reattached:
+		// The client does not know that it was attached again.
 	case a.Kind == home.Fresh:
 		f.Kind = frame.Fresh
 		f.Start = s.lastID
@@ -227,14 +244,16 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 			return
 		}
 	}
+
 	s.state = stateLive
-	s.answered = true
+	s.responded = true
 	d.sendRosterLocked(s)
 	if c.Paused() {
 		s.state = stateBehind // delivery resumes when the socket is released
 		d.awaitDrainLocked(s)
 		return
 	}
+
 	d.sendRecordsLocked(s, a.Records)
 	s.replay = s.state != stateLive
 }
@@ -245,6 +264,7 @@ func spanOf(a *home.Answer) string {
 	if a.Current.IsZero() || a.Start.Epoch == a.Current {
 		return ""
 	}
+
 	last := a.Start
 	for _, r := range a.Records {
 		if r.Epoch != a.Current {
@@ -267,14 +287,17 @@ func (d *Delivery) deliverLocked(s *Subscriber, e *topicEvent, lane sock.Lane) {
 			Offset: g.Start.Offset,
 		}, g.Start)
 	}
+
 	if s.state == stateBehind {
 		d.detectSlowLocked(s)
 	}
+
 	for i, rec := range e.deliver.Records {
 		switch {
 		case rec.Kind == wire.Ephemeral:
 			d.sendEphemeralLocked(s, e.frames[i], lane)
 		case s.state != stateLive:
+			// The subscriber gets the record when it catches up.
 		case rec.Offset > s.pos.Offset+1:
 			d.reattachLaterLocked(s)
 		case !d.sendRecordLocked(s, rec, e.frames[i], lane):
@@ -315,7 +338,8 @@ func (d *Delivery) sendRecordsLocked(s *Subscriber, records []*wire.Record) {
 }
 
 // sendRecordLocked queues one record for a subscriber and advances its position. A record that the
-// subscriber must not get becomes a skip frame. It returns false if the socket is full or held.
+// subscriber must not get becomes a skip frame. It returns false if the socket is full or the
+// connection is paused.
 func (d *Delivery) sendRecordLocked(s *Subscriber, rec *wire.Record, p *preparedFrame, lane sock.Lane) bool {
 	if rec.Offset <= s.pos.Offset {
 		return true // The subscriber has already read it from the ring.
@@ -330,6 +354,7 @@ func (d *Delivery) sendRecordLocked(s *Subscriber, rec *wire.Record, p *prepared
 	if c.Paused() {
 		return false
 	}
+
 	switch {
 	case rec.Kind == wire.Gap:
 		if c.Sock.Full() {
@@ -357,6 +382,7 @@ func (d *Delivery) sendRecordLocked(s *Subscriber, rec *wire.Record, p *prepared
 		s.lastID = rec.ID
 		d.Count.Delivered.Add(1)
 	}
+
 	s.filled.passed(rec)
 	s.pos = rec.Position
 	return true
@@ -377,16 +403,18 @@ func (d *Delivery) reattachLocked(s *Subscriber) {
 
 	s.filled = filled
 	s.reattached = true
-	s.answered = true
+	s.responded = true
 	s.lag = lag
 	s.skippedTo = skippedTo
 }
 
-// reportGapLocked reports a gap, after which the subscription continues at start.
+// reportGapLocked reports a gap, after which the subscription continues at start. f.N is 1 for a
+// gap record, which is part of the subscriber's log, and 0 for any other gap.
 func (d *Delivery) reportGapLocked(s *Subscriber, f frame.Server, start cursor.Position) {
 	d.Count.Gaps.Add(1)
 	gap := s.gap(f.Reason)
 	s.pos = start
+
 	if f.N == 0 { // The new position may be in another log.
 		s.lag = nil
 		s.skippedTo = 0
@@ -394,6 +422,7 @@ func (d *Delivery) reportGapLocked(s *Subscriber, f frame.Server, start cursor.P
 	if s.filled != nil && f.N == 0 && follow.IsLoss(f.Reason) {
 		s.filled.upTo = nil // Offsets from before the loss do not apply to the new log.
 	}
+
 	if !d.startFillLocked(s, gap, f) {
 		s.conn.Sock.Send(sock.Text(frame.Marshal(f)))
 	}
@@ -404,6 +433,9 @@ func (d *Delivery) awaitDrainLocked(s *Subscriber) {
 	c := s.conn
 	s.awaitingDrain = true
 	s.trackLag()
+
+	// CatchUpAfterPauseLocked resumes a paused connection, and one callback serves all
+	// subscriptions of a connection.
 	if c.Paused() || c.awaitingDrain.Swap(true) {
 		return
 	}
@@ -421,15 +453,18 @@ func (d *Delivery) resumeLocked(c *Client) {
 	if c.Paused() || c.Unregistered {
 		return
 	}
+
 	for _, s := range c.Subs {
 		if s.state == stateBehind {
 			d.detectSlowLocked(s) // before any frame is queued, which resets Stalled
 		}
 	}
+
 	for _, s := range c.Subs {
 		if !s.awaitingDrain {
 			continue
 		}
+
 		s.awaitingDrain = false
 		if s.state == stateBehind {
 			d.catchUpLocked(s)
@@ -450,6 +485,7 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 		d.fallBehindLocked(s)
 		return
 	}
+
 	for len(s.fills) > 0 {
 		if !c.Sock.Offer(s.fills[0], sock.Direct) {
 			s.state = stateBehind
@@ -457,7 +493,7 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 			return
 		}
 		s.fills = s.fills[1:]
-		s.answered = true
+		s.responded = true
 		d.Count.Delivered.Add(1)
 	}
 	s.fills = nil // Even an empty slice would keep the frames in memory.
@@ -475,12 +511,14 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 		d.dropGapLocked(s)
 		return
 	}
+
 	for {
 		buf := d.scratch[:0]
 		if s.conflates() {
 			buf = nil // Read all records at once, since later ones can replace earlier ones.
 		}
 		records, ok := d.up.Since(s.topic.name, s.pos, buf)
+
 		switch {
 		case ok:
 			s.page = nil
@@ -502,7 +540,8 @@ func (d *Delivery) catchUpLocked(s *Subscriber) {
 	}
 }
 
-// overrunLocked handles a subscriber whose position has left the ring.
+// overrunLocked handles a subscriber whose position has left the ring. It reads a page if it can.
+// Otherwise it closes the connection or attaches again.
 func (d *Delivery) overrunLocked(s *Subscriber) {
 	policyCloses := s.policy() == Resume || s.policy() == Disconnect
 	closes := policyCloses && s.filled == nil && !s.conn.releasing && !s.conn.InProcess
@@ -533,7 +572,7 @@ func (s *Subscriber) State() string {
 
 // PendingRef returns the number of the client's request if it has had no response, and otherwise 0.
 func (s *Subscriber) PendingRef() uint64 {
-	if s.answered {
+	if s.responded {
 		return 0
 	}
 	return s.ref

@@ -1,9 +1,9 @@
 // Package cursor defines positions in a topic's log and the rule by which clients follow them.
 //
-// A client keeps a [Cursor] for each topic and presents it when it reconnects, to any node. The
-// rule (R19 of docs/fanout-internals.md) is deliberately small, because the Go client, the
-// JavaScript client and the simulator of internal/home all follow it. The vectors in
-// testdata/vectors.json keep the implementations equal.
+// A client keeps a [Cursor] for each topic and presents it when it reconnects, to any node. It
+// skips the records that it has already seen in an epoch (R19 of docs/fanout-internals.md). The
+// rule is deliberately small, because the Go client, the JavaScript client and the simulator of
+// internal/home all follow it. The vectors in testdata/vectors.json keep the implementations equal.
 //
 //   - The response to a subscription sets Pos to its start ([Cursor.Start]). If the response is a
 //     gap, the client reports that to the application.
@@ -77,6 +77,8 @@ func (c *Cursor) Take(at Position, gap bool, id string) (show bool, err error) {
 		return false, ErrHole
 	}
 	c.Pos = at
+
+	// An epoch that has been seen moves to the front.
 	for i, s := range c.Seen {
 		if s.Epoch != at.Epoch {
 			continue
@@ -84,11 +86,14 @@ func (c *Cursor) Take(at Position, gap bool, id string) (show bool, err error) {
 		if at.Offset <= s.Offset {
 			return false, nil
 		}
+
 		copy(c.Seen[1:i+1], c.Seen[:i])
 		c.Seen[0] = at
 		c.setLast(gap, id)
 		return true, nil
 	}
+
+	// A new epoch goes to the front, and displaces the oldest if there are MaxSeen.
 	if len(c.Seen) < MaxSeen {
 		c.Seen = append(c.Seen, Position{})
 	}

@@ -73,6 +73,7 @@ func (id EventID) String() string {
 	if text, ok := id.query(); ok {
 		return text
 	}
+
 	b, complete := id.pack(true, MaxText)
 	for _, maxLast := range []int{MaxText, shortMessageID, 0} {
 		if !complete {
@@ -82,15 +83,18 @@ func (id EventID) String() string {
 	return packedPrefix + base64.RawURLEncoding.EncodeToString(b)
 }
 
+// query returns the query form, or false if the ID cannot be written in it.
 func (id EventID) query() (text string, ok bool) {
 	if id.Partial || len(id.Topics) > maxQueryTopics {
 		return "", false
 	}
+
 	var named, server []string
 	for _, t := range id.Topics {
 		if t.Name == "" {
 			return "", false
 		}
+
 		c := t.Cursor
 		c.Seen = c.Seen[:min(len(c.Seen), max(1, queryEpochs/len(id.Topics)))]
 		if pair := queryEscape(t.Name) + "=" + queryEscape(c.String()); t.ByServer {
@@ -99,6 +103,7 @@ func (id EventID) query() (text string, ok bool) {
 			named = append(named, pair)
 		}
 	}
+
 	text = strings.Join(named, "&") + "&&" + strings.Join(server, "&")
 	return text, len(text) <= MaxEventID
 }
@@ -115,12 +120,14 @@ const (
 	hasSeen               // a position for Seen follows
 )
 
-// pack encodes the topics that fit, and reports whether all did.
+// pack encodes the topics that fit, and reports whether all did. With names, it keeps the names of
+// the server's topics. It leaves out message IDs that are longer than maxLast.
 func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 	b = []byte{0}
 	if id.Partial {
 		b[0] = 1
 	}
+
 	var nodes []string
 	text := func(s string) { b = append(binary.AppendUvarint(b, uint64(len(s))), s...) }
 	position := func(p Position) {
@@ -132,6 +139,7 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 		}
 		b = binary.AppendUvarint(binary.AppendUvarint(b, p.Epoch.N), p.Offset)
 	}
+
 	for _, t := range id.Topics {
 		start := len(b)
 		c := t.Cursor
@@ -144,6 +152,7 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 		default:
 			b = append(b, digestOf(t.Name)...)
 		}
+
 		position(c.Pos)
 		if len(c.Seen) > 0 && c.Seen[0] == c.Pos {
 			b[start] |= seenIsPos
@@ -151,10 +160,13 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 			b[start] |= hasSeen
 			position(c.Seen[0])
 		}
+
 		if len(c.Last) > maxLast {
 			c.Last = ""
 		}
 		text(c.Last)
+
+		// If this topic does not fit, end before it and set the flag for Partial.
 		if len(packedPrefix)+base64.RawURLEncoding.EncodedLen(len(b)) > MaxEventID {
 			b[0] = 1
 			return b[:start], false
@@ -172,12 +184,14 @@ func ParseEventID(s string) (id EventID, err error) {
 		}
 		return unpack(b)
 	}
+
 	named, server, marked := strings.Cut(s, "&&")
 	for i, part := range []string{named, server} {
 		values, err := url.ParseQuery(part)
 		if err != nil || len(id.Topics)+len(values) > maxEventTopics {
 			return EventID{}, errText
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(values)) {
 			c, err := Parse(values.Get(name))
 			if err != nil || c.IsZero() || name == "" {
@@ -189,6 +203,7 @@ func ParseEventID(s string) (id EventID, err error) {
 	return id, nil
 }
 
+// unpack decodes the result of pack.
 func unpack(b []byte) (id EventID, err error) {
 	number := func() uint64 {
 		u, n := binary.Uvarint(b)
@@ -200,6 +215,7 @@ func unpack(b []byte) (id EventID, err error) {
 		b = b[n:]
 		return u
 	}
+
 	take := func(n uint64) (s string) {
 		if n > uint64(len(b)) {
 			b = nil
@@ -209,6 +225,7 @@ func unpack(b []byte) (id EventID, err error) {
 		s, b = string(b[:n]), b[n:]
 		return s
 	}
+
 	text := func() string {
 		s := take(number())
 		if !utf8.ValidString(s) {
@@ -216,6 +233,7 @@ func unpack(b []byte) (id EventID, err error) {
 		}
 		return s
 	}
+
 	var nodes []string
 	position := func() Position {
 		k := number()
@@ -228,6 +246,7 @@ func unpack(b []byte) (id EventID, err error) {
 		}
 		return Position{Epoch: Term{Node: nodes[k-1], N: number()}, Offset: number()}
 	}
+
 	id.Partial = number() != 0
 	for len(b) > 0 && err == nil {
 		flags := number()
@@ -237,6 +256,7 @@ func unpack(b []byte) (id EventID, err error) {
 		} else {
 			t.digest = take(digestSize)
 		}
+
 		t.Cursor.Pos = position()
 		if flags&seenIsPos != 0 {
 			t.Cursor.Seen = []Position{t.Cursor.Pos}
@@ -244,11 +264,13 @@ func unpack(b []byte) (id EventID, err error) {
 			t.Cursor.Seen = []Position{position()}
 		}
 		t.Cursor.Last = text()
+
 		if t.Cursor.IsZero() || (t.Name == "" && t.ByServer) {
 			err = errText
 		}
 		id.Topics = append(id.Topics, t)
 	}
+
 	if err != nil {
 		return EventID{}, err
 	}

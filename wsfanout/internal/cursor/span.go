@@ -3,7 +3,8 @@ package cursor
 import "strings"
 
 // Span returns a text that stands for two epochs: that of last up to its offset, and next after it.
-// It serves as the epoch of a client that counts offsets and cannot be told of a new epoch (R32).
+// It serves as the epoch of a client that counts offsets and can learn a new epoch only by
+// reconnecting (R32).
 func Span(last Position, next Term) string { return last.String() + ":" + next.String() }
 
 // EpochAt returns the epoch that a Span gives to an offset. It returns any other text unchanged.
@@ -13,6 +14,7 @@ func EpochAt(text string, offset uint64) string {
 	if !ok {
 		return text
 	}
+
 	last, err := parseUint(number)
 	switch {
 	case err != nil || first == "" || next == "":

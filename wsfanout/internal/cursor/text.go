@@ -26,6 +26,7 @@ func ParseTerm(s string) (Term, error) {
 	if s == "" {
 		return Term{}, nil
 	}
+
 	n, node, ok := strings.Cut(s, ".")
 	if !ok {
 		return Term{}, errText
@@ -52,6 +53,7 @@ func ParsePosition(s string) (Position, error) {
 	if !ok {
 		return Position{}, errText
 	}
+
 	t, err := ParseTerm(e)
 	if err != nil {
 		return Position{}, err
@@ -72,6 +74,7 @@ func (c Cursor) String() string {
 	if c.IsZero() {
 		return ""
 	}
+
 	var b strings.Builder
 	b.WriteString("1|")
 	b.WriteString(c.Pos.String())
@@ -96,6 +99,7 @@ func Parse(s string) (Cursor, error) {
 	if len(s) > MaxText {
 		return c, errText
 	}
+
 	f := strings.Split(s, "|")
 	if len(f) != 4 || f[0] != "1" {
 		return c, errText
@@ -104,6 +108,7 @@ func Parse(s string) (Cursor, error) {
 	if err != nil {
 		return c, err
 	}
+
 	var seen []Position
 	if f[2] != "" {
 		for t := range strings.SplitSeq(f[2], ",") {
@@ -117,6 +122,7 @@ func Parse(s string) (Cursor, error) {
 			}
 		}
 	}
+
 	last, err := unescape(f[3])
 	if err != nil {
 		return c, err
@@ -146,6 +152,7 @@ func unreserved(b byte) bool {
 	return strings.IndexByte("-_.!~*'()", b) >= 0
 }
 
+// escape is JavaScript's encodeURIComponent.
 func escape(s string) string {
 	n := 0
 	for i := 0; i < len(s); i++ {
@@ -156,6 +163,7 @@ func escape(s string) string {
 	if n == 0 {
 		return s
 	}
+
 	b := make([]byte, 0, len(s)+2*n)
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; unreserved(c) {
@@ -167,6 +175,7 @@ func escape(s string) string {
 	return string(b)
 }
 
+// unescape reverses escape. It rejects a byte that escape would not have left, and invalid UTF-8.
 func unescape(s string) (string, error) {
 	b := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
@@ -178,6 +187,7 @@ func unescape(s string) (string, error) {
 			b = append(b, c)
 			continue
 		}
+
 		if i+2 >= len(s) {
 			return "", errText
 		}
@@ -188,6 +198,7 @@ func unescape(s string) (string, error) {
 		b = append(b, byte(u))
 		i += 2
 	}
+
 	if !utf8.Valid(b) {
 		return "", errText
 	}

@@ -15,7 +15,8 @@ type Topic struct {
 	cur       cursor.Cursor
 	beforeGap cursor.Cursor // the cursor before the gap that is being filled, while fills > 0
 	fills     int           // fill frames that were announced and have not arrived
-	// the start of a subscription by the server that a pending request overrode
+
+	// serverStart is the start of a subscription by the server that a pending request overrode.
 	serverStart cursor.Cursor
 	recent      recent
 }
@@ -80,6 +81,7 @@ func (t *Topic) start(f *frame.Server, at cursor.Position) Verdict {
 	case f.Kind == frame.Resumed:
 		f.Kind = frame.Fresh // the subscriber itself gave no cursor
 	}
+
 	t.cur = t.serverStart
 	t.serverStart = cursor.Cursor{}
 	return Deliver
@@ -91,6 +93,7 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 	if err != nil {
 		return Ignore, err
 	}
+
 	if f.Type == frame.Subscribed {
 		if verdict := t.start(f, at); verdict != Deliver {
 			return verdict, nil
@@ -98,9 +101,13 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 	} else if !t.Live {
 		return Ignore, nil
 	}
+
+	// Until all fills have arrived, a resume must start before the gap.
 	if f.Fills > 0 {
 		t.beforeGap, t.fills = t.Cursor().Clone(), f.Fills
 	}
+
+	// Move the cursor.
 	fresh := true
 	switch {
 	case f.Type == frame.Subscribed:
@@ -114,6 +121,7 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 			t.recent.gap(f.Reason)
 		}
 	case f.Type == frame.Message, f.Type == frame.Skip, f.Type == frame.Gap && f.N == 1:
+		// One skip frame can stand for a run of N records.
 		if f.Type == frame.Skip && f.N > 1 && t.cur.Pos.Offset+uint64(f.N) == at.Offset {
 			t.cur.Pos.Offset = at.Offset - 1
 		}
@@ -129,6 +137,8 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 			t.beforeGap.Last = f.ID
 		}
 	}
+
+	// Decide whether the subscriber sees the frame.
 	switch f.Type {
 	case frame.Skip:
 		return Skip, nil

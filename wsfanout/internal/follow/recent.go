@@ -37,6 +37,7 @@ type arrival struct {
 // this reason. At any other gap, the same log continues at a later offset.
 func IsLoss(reason string) bool { return reason != "ring_overrun" && reason != "slow" }
 
+// gap records a gap with this reason.
 func (r *recent) gap(reason string) {
 	r.gaps++
 	if IsLoss(reason) {
@@ -49,12 +50,14 @@ func (r *recent) repeats(f *frame.Server) bool {
 	if f.ID == "" {
 		return false
 	}
+
 	now := arrival{time.Now(), maphash.Bytes(seed, f.Data), r.gaps, r.losses, f.Type == frame.Fill}
 	before, known := r.last[f.ID]
 	if !known {
 		r.add(f.ID)
 	}
 	r.last[f.ID] = now
+
 	soon := now.at.Sub(before.at) < RepeatWindow
 	switch {
 	case !known:
@@ -74,10 +77,12 @@ func (r *recent) add(id string) {
 	if r.last == nil {
 		r.last = map[string]arrival{}
 	}
+
 	if len(r.ids) < maxRecent {
 		r.ids = append(r.ids, id)
 		return
 	}
+
 	delete(r.last, r.ids[r.oldest])
 	r.ids[r.oldest] = id
 	r.oldest = (r.oldest + 1) % maxRecent

@@ -34,6 +34,7 @@ func ToBinary(b []byte) []byte {
 		}
 		return out
 	}
+
 	var text string
 	quoted, ok := bytes.CutSuffix(rest, []byte(textEnd))
 	if !ok || !bytes.Contains(quoted, []byte(`\u00`)) || json.Unmarshal(quoted, &text) != nil {

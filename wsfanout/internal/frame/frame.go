@@ -53,7 +53,7 @@ const (
 	MaxHistory = 1000
 	// CallOverhead is what a frame counts for Limits.Queue in addition to its size.
 	CallOverhead = 256
-	// Trial is the value of the URL parameter probe that asks a hub to accept a WebSocket, send one
+	// Trial is the value of the URL parameter probe that makes a hub accept a WebSocket, send one
 	// frame and close it.
 	Trial = "socket"
 
@@ -72,7 +72,7 @@ type Limits struct {
 
 	// These are zero for a hub without the frames ping, cancel and history.
 	Requests int `json:"requests,omitempty"` // that run at once
-	Queue    int `json:"queue,omitempty"`    // bytes of unanswered calls
+	Queue    int `json:"queue,omitempty"`    // bytes of calls that have had no response
 	History  int `json:"history,omitempty"`  // messages
 }
 
@@ -216,10 +216,12 @@ func WithData(v any, data []byte) []byte {
 func AppendMessage(b []byte, typ, topic, epoch string, offset uint64, id string, data []byte) []byte {
 	const around = 96 // the size of the keys, the type and the offset
 	b = slices.Grow(b, around+len(topic)+len(epoch)+len(id)+len(data))
+
 	b = append(b, `{"type":"`...)
 	b = append(b, typ...)
 	b = append(b, `","topic":`...)
 	b = appendString(b, topic)
+
 	if epoch != "" {
 		b = append(b, `,"epoch":`...)
 		b = appendString(b, epoch)
@@ -230,6 +232,7 @@ func AppendMessage(b []byte, typ, topic, epoch string, offset uint64, id string,
 		b = append(b, `,"id":`...)
 		b = appendString(b, id)
 	}
+
 	return appendData(b, data)
 }
 
@@ -263,6 +266,8 @@ func embeddable(data []byte) bool {
 	if !json.Valid(data) || !utf8.Valid(data) {
 		return false
 	}
+
+	// Only data with at least maxDepth opening brackets can be nested too deeply.
 	if len(data) < 2*maxDepth || bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) < maxDepth {
 		return true
 	}
@@ -281,11 +286,15 @@ func (s *Server) Decode(b []byte) (data []byte, err error) {
 	if err := json.Unmarshal(b, s); err != nil {
 		return nil, err
 	}
+
 	if s.Exact != "" {
 		data = []byte(s.Exact)
 		s.Exact = ""
 		return data, nil
 	}
+
+	// json.Unmarshal has dropped any white space around the data, so take that from the frame
+	// itself.
 	if _, rest, ok := bytes.Cut(b, []byte(dataKey)); ok && !s.Text && !s.Base64 && len(rest)-1 > len(s.Data) {
 		if padded := rest[:len(rest)-1]; bytes.Equal(bytes.Trim(padded, whiteSpace), s.Data) {
 			return bytes.Clone(padded), nil
@@ -294,6 +303,7 @@ func (s *Server) Decode(b []byte) (data []byte, err error) {
 	return Data(s.Data, s.Text, s.Base64)
 }
 
+// appendString appends s as a JSON string. Plain ASCII needs no encoder.
 func appendString(b []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; c < 0x20 || c >= 0x7f || c == '"' || c == '\\' {
@@ -312,6 +322,7 @@ func Data(raw json.RawMessage, text, b64 bool) ([]byte, error) {
 	if !text && !b64 {
 		return raw, nil
 	}
+
 	var s string
 	if json.Unmarshal(raw, &s) != nil {
 		return nil, errData

@@ -35,8 +35,8 @@ type Session interface {
 type Extension[ID any] interface {
 	// Context returns the context for authentication. It is called after Token.
 	Context(context.Context) context.Context
-	// Identified takes the result of authentication, and may refuse it. With perConn, the client is
-	// told of connections instead of users, by the names that Member gives them.
+	// Identified takes the result of authentication, and may refuse it. With perConn, the client's
+	// presence lists connections instead of users, by the names that Member gives them.
 	Identified(id ID) (perConn bool, err error)
 	// Member names the connection in a topic's presence. It must not block or call the hub.
 	Member(topic string) string

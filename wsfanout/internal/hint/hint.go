@@ -1,5 +1,6 @@
-// Package hint lets a hub tell redisbroker and natsbroker more than the Broker interface can. A hint
-// travels in the context of one call, so it passes through wrappers, and a broker may ignore it.
+// Package hint lets a hub pass more to redisbroker and natsbroker than the Broker interface can. A
+// hint travels in the context of one call, so it passes through wrappers, and a broker may ignore
+// it.
 //
 // Released brokers import this package, so it must stay compatible.
 package hint
@@ -62,7 +63,7 @@ func WithLineage(ctx context.Context, l *Lineage) context.Context {
 	return context.WithValue(ctx, lineageKey{}, l)
 }
 
-// SetLineage reports a lineage, if the caller has asked for it.
+// SetLineage reports a lineage, if the caller has requested one.
 func SetLineage(ctx context.Context, previous string, newest uint64) {
 	if l, ok := ctx.Value(lineageKey{}).(*Lineage); ok {
 		*l = Lineage{true, previous, newest}

@@ -38,6 +38,7 @@ func StartAll(t testing.TB, configs ...wsfanout.Config) (all []*Server) {
 	return all
 }
 
+// launch starts a hub with defaults for tests, without waiting until it is ready.
 func launch(t testing.TB, cfg wsfanout.Config) *Server {
 	if cfg.Authenticate == nil && cfg.AuthenticateFrame == nil {
 		cfg.Authenticate = wsfanouttest.ByUser
@@ -48,12 +49,14 @@ func launch(t testing.TB, cfg wsfanout.Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	hub, err := wsfanout.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stretch.Timeouts(hub)
 	front := nettest.NewServer(t, hub)
+
 	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -62,6 +65,7 @@ func launch(t testing.TB, cfg wsfanout.Config) *Server {
 			t.Error(err)
 		}
 	}()
+
 	kill := func() {
 		cancel()
 		front.CloseClientConnections()

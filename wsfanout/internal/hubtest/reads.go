@@ -21,6 +21,7 @@ func ReadCosts(t *testing.T, start func() *wsfanouttest.Server, sent func() int,
 	ctx := timing.Context(t)
 	at, err := start().Hub.PublishBatch(ctx, slices.Repeat([]wsfanout.Publication{{Topic: "room", Data: make([]byte, size)}}, total))
 	require.NoError(t, err)
+
 	for _, missed := range []int{2, 30} {
 		t.Run(fmt.Sprint("resume ", missed), func(t *testing.T) {
 			s, before := start(), sent()
@@ -33,6 +34,7 @@ func ReadCosts(t *testing.T, start func() *wsfanouttest.Server, sent func() int,
 			require.Less(t, sent()-before, (missed+extra)*size)
 		})
 	}
+
 	for first, o := range map[int]wsfanout.HistoryOptions{
 		1:   {Limit: 3},
 		11:  {Limit: 3, After: at[9].Position},

@@ -109,6 +109,7 @@ func (s *stream) writeLocked(b []byte) (int, error) {
 	} else if s.reader.closed {
 		return 0, syscall.EPIPE
 	}
+
 	n := min(len(b), max(0, s.size-s.data.Len()))
 	if n > 0 {
 		s.changed.Broadcast()

@@ -52,6 +52,7 @@ func NewUnstartedServer(t testing.TB, h http.Handler) *httptest.Server {
 		transport: &http.Transport{DialContext: Dial},
 	}
 	listeners.Store(l.addr.String(), l)
+
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
 	t.Cleanup(func() {
 		s.CloseClientConnections()

@@ -169,6 +169,7 @@ func Borrow(ctx context.Context) (borrowed context.Context, release func()) {
 	}
 }
 
+// A loan is the context that Borrow returns. Its values are those of Context once it is released.
 type loan struct {
 	context.Context
 

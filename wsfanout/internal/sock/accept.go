@@ -34,6 +34,7 @@ func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string, 
 	if p.cfg.Compress {
 		opts.CompressionMode = websocket.CompressionNoContextTakeover
 	}
+
 	ws, err := websocket.Accept(u, r, opts)
 	switch {
 	case u.err != nil:
@@ -45,9 +46,11 @@ func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string, 
 	case err != nil:
 		return nil, ErrMalformed
 	}
+
 	s.reader.ws, s.subprotocol = ws, strings.Clone(ws.Subprotocol())
 	s.deflate = strings.Contains(w.Header().Get(extensionsHeader), "server_no_context_takeover")
 	ws.SetReadLimit(p.cfg.ReadLimit)
+
 	if !p.add(s) {
 		ws.CloseNow()
 		s.abort()
@@ -108,8 +111,10 @@ func (u *upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if u.err != nil {
 		return nil, nil, u.err
 	}
+
 	s.raw = tryWriterOf(s.nc)
 	s.lastRead.Store(time.Now().UnixNano())
+
 	s.reader = &reader{}
 	nc, rw, err := s.reader.hijack()
 	s.reader.conn.Conn = s.nc
@@ -146,12 +151,16 @@ func (s *Socket) switchProtocols(w http.ResponseWriter) error {
 	if status != 0 {
 		return fmt.Errorf("%w: middleware has already responded with status %d", ErrHijack, status)
 	}
+
 	headerFirst := observable && !slices.ContainsFunc(chain, hidesHijack)
 	if headerFirst {
 		chain.writeHeader()
 	}
+
 	nc, rw, err := hijack(w)
 	status, _ = chain.status()
+
+	// The connection cannot be taken over, so the handshake must not appear to succeed.
 	if err != nil {
 		if i := slices.IndexFunc(chain, hidesHijack); i >= 0 {
 			w = chain[i] // respond here: gin ignores WriteHeader even after a failed Hijack
@@ -167,9 +176,12 @@ func (s *Socket) switchProtocols(w http.ResponseWriter) error {
 		}
 		return fmt.Errorf("%w: %T: %w", ErrHijack, w, err)
 	}
+
 	if !headerFirst {
 		chain.writeHeader()
 	}
+
+	// net/http had no status at the hijack, so it has sent nothing.
 	if status == 0 {
 		nc.SetWriteDeadline(time.Now().Add(s.pool.cfg.WriteTimeout))
 		if _, err := nc.Write(chain.response()); err != nil {
@@ -178,7 +190,10 @@ func (s *Socket) switchProtocols(w http.ResponseWriter) error {
 		}
 		nc.SetWriteDeadline(time.Time{})
 	}
+
 	s.nc = nc
+
+	// Keep what net/http has read beyond the request.
 	if b, _ := rw.Reader.Peek(rw.Reader.Buffered()); len(b) > 0 {
 		s.readAhead = slices.Clone(b)
 	}
@@ -204,6 +219,7 @@ func hijack(w http.ResponseWriter) (nc net.Conn, rw *bufio.ReadWriter, err error
 	return nil, nil, http.ErrNotSupported
 }
 
+// hidesHijack reports whether w has neither Hijack nor Unwrap.
 func hidesHijack(w http.ResponseWriter) bool {
 	switch w.(type) {
 	case http.Hijacker, unwrapper:
@@ -260,7 +276,10 @@ func (c writers) writeHeader() {
 			defer next.Set(reflect.ValueOf(c[i]))
 		}
 	}
+
 	c[0].WriteHeader(http.StatusSwitchingProtocols)
+
+	// gin's WriteHeader only records the status.
 	for _, w := range c {
 		gin, ok := w.(interface {
 			Status() int

@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
+// The opcodes of RFC 6455, and the bit of the first byte that marks a compressed message.
 const (
 	opText   = 0x1
 	opBinary = 0x2
@@ -35,6 +36,7 @@ type forms struct {
 	memo                               any // see Memo
 }
 
+// otherForms returns f.forms, which it creates on first use.
 func (f *Frame) otherForms() *forms {
 	if f.forms.Load() == nil {
 		f.forms.CompareAndSwap(nil, &forms{})
@@ -98,6 +100,7 @@ func (f *Frame) SetText(payload []byte) { f.b = encode(opText, payload) }
 
 func newFrame(op byte, payload []byte) *Frame { return &Frame{b: encode(op, payload)} }
 
+// encode returns a final, unmasked frame. The length of the payload takes 7, 16 or 64 bits.
 func encode(op byte, payload []byte) []byte {
 	b := make([]byte, 0, len(payload)+10)
 	b = append(b, 0x80|op)
@@ -126,10 +129,12 @@ func (p *Pool) deflated(f *Frame) *Frame {
 	if (op != opText && op != opBinary) || len(f.b) < p.cfg.CompressMin {
 		return f
 	}
+
 	o := f.otherForms()
 	o.compressOnce.Do(func() {
 		p.deflations.Add(1)
 		o.compressed = f
+
 		payload := f.Payload()
 		var out bytes.Buffer
 		w := deflaters.Get().(*flate.Writer)
@@ -139,6 +144,8 @@ func (p *Pool) deflated(f *Frame) *Frame {
 		if err == nil {
 			err = w.Flush()
 		}
+
+		// RFC 7692 omits the last four bytes of the flushed stream.
 		if b, ok := bytes.CutSuffix(out.Bytes(), []byte{0, 0, 0xff, 0xff}); err == nil && ok && len(b) < len(payload) {
 			o.compressed = newFrame(op|rsv1, b)
 		}

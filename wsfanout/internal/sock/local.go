@@ -19,7 +19,7 @@ type local struct {
 	closing chan struct{}
 	alive   context.Context // ends when the socket is aborted
 	abort   context.CancelFunc
-	ping    bool
+	ping    bool // the socket is sent Config.Ping
 
 	deadline time.Time // for Read
 
@@ -53,6 +53,7 @@ func (s *Socket) Take(ctx context.Context) ([]*Frame, error) {
 	for l.alive.Err() == nil {
 		s.mu.Lock()
 		s.wroteLocked(l.taken)
+
 		n := 0
 		for l.taken = 0; n < len(s.pending) && l.taken < maxBlockingWrite; n++ {
 			l.taken += len(s.pending[n].b)
@@ -64,10 +65,12 @@ func (s *Socket) Take(ctx context.Context) ([]*Frame, error) {
 			s.pending = slices.Delete(s.pending, 0, n)
 			s.blockedSince = time.Now()
 		}
+
 		s.unlockAndNotify()
 		if n > 0 {
 			return frames, nil
 		}
+
 		select {
 		case <-l.ready:
 		case <-l.alive.Done():
@@ -94,12 +97,14 @@ func (s *Socket) Put(b []byte) error {
 	return nil
 }
 
+// readLocal waits for a frame from Put.
 func (s *Socket) readLocal() ([]byte, error) {
 	l := s.local
 	var timeout <-chan time.Time
 	if !l.deadline.IsZero() {
 		timeout = time.After(time.Until(l.deadline))
 	}
+
 	for {
 		s.mu.Lock()
 		if len(l.inbox) > 0 {
@@ -109,6 +114,7 @@ func (s *Socket) readLocal() ([]byte, error) {
 			return b, nil
 		}
 		s.mu.Unlock()
+
 		select {
 		case <-l.arrived:
 		case <-l.closing:

@@ -126,6 +126,7 @@ func (p *Pool) Run(ctx context.Context) {
 	for _, s := range p.shards {
 		p.wg.Go(func() { s.run(ctx) })
 	}
+
 	t := time.NewTicker(p.cfg.PingInterval / 5)
 	defer t.Stop()
 	for ctx.Err() == nil {
@@ -135,11 +136,14 @@ func (p *Pool) Run(ctx context.Context) {
 			p.tick(now)
 		}
 	}
+
+	// Refuse new goroutines and sockets, and then abort the sockets that exist.
 	for _, h := range p.shards {
 		h.mu.Lock()
 		h.stopped = true
 		h.mu.Unlock()
 	}
+
 	p.mu.Lock()
 	p.stopped = true
 	open := make([]*Socket, 0, len(p.sockets))
@@ -147,10 +151,13 @@ func (p *Pool) Run(ctx context.Context) {
 		open = append(open, s)
 	}
 	p.mu.Unlock()
+
 	for _, s := range open {
 		s.abort()
 	}
 	p.wg.Wait()
+
+	// Close the idle readers.
 	for {
 		select {
 		case r := <-p.readers:
@@ -186,9 +193,11 @@ func (p *Pool) tick(now time.Time) {
 		}
 	}
 	p.mu.Unlock()
+
 	for _, s := range dead {
 		s.abort()
 	}
+
 	for _, s := range due {
 		if s.local == nil {
 			s.Send(p.ping)
@@ -199,6 +208,7 @@ func (p *Pool) tick(now time.Time) {
 	}
 }
 
+// add registers a socket. It reports false if the pool has stopped.
 func (p *Pool) add(s *Socket) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

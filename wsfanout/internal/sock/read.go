@@ -33,6 +33,7 @@ func (s *Socket) detach() {
 	if s.deflate {
 		return
 	}
+
 	s.reader, r.conn.Conn, r.conn.s = nil, nil, nil
 	select {
 	case s.pool.readers <- r:
@@ -66,16 +67,19 @@ func (p *Pool) newReader() *reader {
 			"Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="},
 		},
 	}
+
 	w := memoryWriter{&reader{}, http.Header{}}
 	ws, err := websocket.Accept(w, req, nil)
 	if err != nil {
 		panic("sock: coder refused a valid handshake: " + err.Error())
 	}
+
 	ws.SetReadLimit(p.cfg.ReadLimit)
 	w.reader.ws = ws
 	return w.reader
 }
 
+// A memoryWriter is the ResponseWriter of newReader's handshake. It discards the response.
 type memoryWriter struct {
 	reader *reader
 	header http.Header
@@ -104,13 +108,17 @@ func (s *Socket) ReadThenSettle(settle func()) (b []byte, text bool, err error) 
 	if s.local != nil {
 		return s.Read()
 	}
+
 	c := s.attach().conn
 	s.mu.Lock()
 	c.deferEnd = true
 	s.mu.Unlock()
+
 	if b, text, err = s.Read(); err != nil {
 		settle()
 	}
+
+	// Carry out what coder has done to end the connection during the read.
 	s.mu.Lock()
 	closed := c.closed
 	if c.closeFrame != nil && !s.closing {
@@ -120,6 +128,7 @@ func (s *Socket) ReadThenSettle(settle func()) (b []byte, text bool, err error) 
 	c.closeFrame = nil
 	c.closed = false
 	s.mu.Unlock()
+
 	if closed {
 		c.Close()
 	}
@@ -131,12 +140,14 @@ func (s *Socket) ReadThenSettle(settle func()) (b []byte, text bool, err error) 
 // messages.
 //
 // A goroutine that waits in Read needs a stack of 4 KiB or more, and keeps any larger size that it
-// has grown to. The new one fits into the minimum of 2 KiB, and pongs do not wake the caller.
+// has grown to. The goroutine that Park starts fits into the minimum of 2 KiB, and pongs do not
+// wake the caller.
 func (s *Socket) Park(resume func()) bool {
 	r := s.reader
 	if r == nil || len(s.readAhead) > 0 || r.in.Buffered() > 0 || r.conn.failed {
 		return false
 	}
+
 	s.detach()
 	return s.spawn(func() {
 		for {
@@ -144,7 +155,8 @@ func (s *Socket) Park(resume func()) bool {
 			if n > 0 {
 				s.lastRead.Store(time.Now().UnixNano())
 			}
-			// anything but a masked, empty pong
+
+			// Anything but a masked, empty pong is left for Read.
 			if n < len(s.parkBuf) || s.parkBuf[0] != 0x80|opPong || s.parkBuf[1] != 0x80 {
 				s.readAhead = s.parkBuf[:n]
 				break
@@ -174,6 +186,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		s.readAhead = s.readAhead[n:]
 		return n, nil
 	}
+
 	n, err := c.Conn.Read(b)
 	c.failed = c.failed || err != nil
 	if n > 0 {
@@ -188,14 +201,17 @@ func (c *conn) Write(b []byte) (int, error) {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	c.partial = append(c.partial, b...)
 	for {
 		n, ok := frameLen(c.partial)
 		if !ok || len(c.partial) < n {
 			return len(b), nil
 		}
+
 		f := &Frame{b: slices.Clone(c.partial[:n])}
 		c.partial = slices.Delete(c.partial, 0, n)
+
 		switch {
 		case s.closing || c.closeFrame != nil: // nothing may follow a close frame
 		case f.b[0]&0xf == opClose && c.deferEnd:
@@ -217,6 +233,7 @@ func (c *conn) Close() error {
 	if s == nil { // the reader has no socket
 		return nil
 	}
+
 	s.mu.Lock()
 	if c.deferEnd {
 		c.closed = true

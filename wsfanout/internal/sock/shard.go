@@ -54,9 +54,9 @@ type shard struct {
 	spareLists   [][]*Frame
 	retries      [backoffLevels][]*Socket // lagging sockets, by backoff level
 	retryAt      [backoffLevels]time.Time // when each level of retries is due
-	retrying     []*Socket
-	scratch      []byte
-	joined       []*Frame // the frames that scratch holds
+	retrying     []*Socket                // the level that is being retried; swapped with retries
+	scratch      []byte                   // the result of the last join
+	joined       []*Frame                 // the frames that scratch holds
 	timer        *time.Timer
 	corkDeadline time.Time // when a delayed pass begins at the latest; zero if there is none
 }
@@ -93,6 +93,7 @@ func (h *shard) push(s *Socket, l Lane, needsList bool) (buf []*Frame) {
 		buf, h.sharedLists = h.sharedLists[n-1], h.sharedLists[:n-1]
 	}
 	h.mu.Unlock()
+
 	if first {
 		wake.Send(h.wake)
 	}
@@ -104,32 +105,37 @@ func (h *shard) push(s *Socket, l Lane, needsList bool) (buf []*Frame) {
 func (h *shard) run(ctx context.Context) {
 	h.timer = time.NewTimer(time.Hour)
 	defer h.timer.Stop()
-	var turn TimeSlice
+
+	var slice TimeSlice
 	for ctx.Err() == nil {
 		h.take()
 		h.write(Direct, len(h.taken[Direct]))
 		h.write(Bulk, bulkBatch)
 		h.retry(time.Now())
+
 		if h.next[Bulk] < len(h.taken[Bulk]) || h.bulkQueued() {
-			turn.Yield()
+			slice.Yield()
 			continue
 		}
+
 		if cap(h.scratch) > 1<<20 {
 			h.scratch = nil
 			h.joined = nil // do not keep the memory of one large burst
 		}
+
 		select {
 		case <-h.wake: // more work has arrived, so the time slice continues
-			turn.Yield()
+			slice.Yield()
 			continue
 		default:
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-h.wake:
 		case <-h.nextTimer():
 		}
-		turn.Begin()
+		slice.Begin()
 	}
 }
 
@@ -139,10 +145,11 @@ func (h *shard) take() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for l := range h.lanes {
-		if h.next[l] == len(h.taken[l]) && (Lane(l) == Direct || !h.delayLocked()) {
+		if h.next[l] == len(h.taken[l]) && (Lane(l) == Direct || !h.delayBulkLocked()) {
 			h.taken[l], h.lanes[l], h.next[l] = h.lanes[l], h.taken[l][:0], 0
 		}
 	}
+
 	if n := min(len(h.spareLists)-bulkBatch, maxSpareLists-len(h.sharedLists)); n > 0 {
 		k := len(h.spareLists) - n
 		h.sharedLists = append(h.sharedLists, h.spareLists[k:]...)
@@ -151,8 +158,8 @@ func (h *shard) take() {
 	}
 }
 
-// delayLocked reports whether the next pass over the bulk lane should wait for more frames.
-func (h *shard) delayLocked() bool {
+// delayBulkLocked reports whether the next pass over the bulk lane should wait for more frames.
+func (h *shard) delayBulkLocked() bool {
 	if len(h.lanes[Bulk]) > 0 && h.corked.Load() {
 		if h.corkDeadline.IsZero() {
 			h.corkDeadline = time.Now().Add(maxCorkDelay)
@@ -172,6 +179,7 @@ func (h *shard) bulkQueued() bool {
 	return len(h.lanes[Bulk]) > 0 && h.corkDeadline.IsZero()
 }
 
+// write serves the next n sockets of the current pass over a lane.
 func (h *shard) write(l Lane, n int) {
 	for ; n > 0 && h.next[l] < len(h.taken[l]); n-- {
 		s := h.taken[l][h.next[l]]
@@ -216,6 +224,7 @@ func (h *shard) retry(now time.Time) {
 		if len(h.retries[k]) == 0 || now.Before(h.retryAt[k]) {
 			continue
 		}
+
 		h.retrying, h.retries[k] = h.retries[k], h.retrying[:0]
 		h.retryAt[k] = now.Add(minBackoff << k)
 		for i, s := range h.retrying {
@@ -234,6 +243,7 @@ func (h *shard) nextTimer() <-chan time.Time {
 			first = h.retryAt[k]
 		}
 	}
+
 	if first.IsZero() {
 		return nil
 	}
@@ -250,6 +260,7 @@ func (h *shard) join(frames []*Frame, off int) []byte {
 	if sameFrames(h.joined, frames) {
 		return h.scratch[off:]
 	}
+
 	h.scratch = h.scratch[:0]
 	for _, f := range frames {
 		h.scratch = append(h.scratch, f.b...)

@@ -111,12 +111,14 @@ func (s *Socket) Closing() bool {
 // returns. The caller must call cancel. An idle socket pays for no context this way.
 func (s *Socket) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closing {
 		cancel()
 		return ctx, cancel
 	}
+
 	s.cancels = append(s.cancels, &cancel)
 	return ctx, func() {
 		cancel()
@@ -136,6 +138,7 @@ func (s *Socket) Abandon() {
 	s.markClosingLocked()
 }
 
+// markClosingLocked makes the socket refuse further frames, and cancels the contexts from Bind.
 func (s *Socket) markClosingLocked() {
 	if s.local != nil && !s.closing {
 		close(s.local.closing)
@@ -177,9 +180,11 @@ func (s *Socket) Finish() {
 		s.pool.remove(s)
 		return
 	}
+
 	s.attach().ws.CloseNow()
 	s.nc.SetReadDeadline(time.Time{})
 	_, _ = io.Copy(io.Discard, s.nc)
+
 	s.mu.Lock()
 	s.peerClosed = true
 	s.unlockAndNotify()
@@ -196,6 +201,7 @@ func (s *Socket) Send(f *Frame) bool {
 	if s.closing {
 		return false
 	}
+
 	if s.bytes+len(f.b) > s.pool.cfg.MaxPending && len(s.pending) > 0 {
 		s.dropLocked()
 		s.closeLocked(CodeBehind, "behind: resume from your position")
@@ -220,9 +226,11 @@ func (s *Socket) offer(f *Frame, l Lane, maxFrames int) bool {
 	if s.closing {
 		return true
 	}
+
 	if s.fullLocked(maxFrames) || (len(s.pending) >= MaxFrames && s.stalledLocked()) {
 		return false
 	}
+
 	s.stalled = false
 	s.acceptLocked(f, l)
 	return true
@@ -236,7 +244,7 @@ func (s *Socket) fullLocked(maxFrames int) bool {
 const stallTime = 100 * time.Millisecond
 
 // Stalled reports whether the client has held up a write since Offer last accepted a frame. If it
-// has not, a refusal of Offer only means that the writer has not had its turn yet.
+// has not, a refusal of Offer only means that the writer has not reached the socket yet.
 func (s *Socket) Stalled() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -295,15 +303,18 @@ func (s *Socket) unlockAndNotify() {
 		fns = s.onDrain
 		s.onDrain = nil
 	}
+
 	ended := s.readClosed && s.state == idle
 	peerClosed := s.peerClosed
 	if ended && peerClosed {
 		s.linger.Stop()
 	}
 	s.mu.Unlock()
+
 	for _, fn := range fns {
 		fn()
 	}
+
 	if !ended {
 		return
 	}
@@ -342,6 +353,7 @@ func (s *Socket) dropLocked() {
 	s.dropped = s.inFlight
 }
 
+// appendCloseLocked queues a close frame as the socket's last frame.
 func (s *Socket) appendCloseLocked(f *Frame) {
 	s.markClosingLocked()
 	s.closeMsg = f
@@ -349,6 +361,7 @@ func (s *Socket) appendCloseLocked(f *Frame) {
 	s.lingerLocked()
 }
 
+// lingerLocked starts the timer that aborts the socket, unless it is running.
 func (s *Socket) lingerLocked() {
 	if s.linger == nil {
 		s.linger = time.AfterFunc(s.pool.cfg.Linger, s.abort)
@@ -378,6 +391,7 @@ func (s *Socket) scheduleLocked(l Lane) {
 		wake.Send(s.local.ready)
 		return
 	}
+
 	if s.raw == nil {
 		s.state = writing
 		if !s.spawn(s.writeBlocking) {
@@ -385,6 +399,7 @@ func (s *Socket) scheduleLocked(l Lane) {
 		}
 		return
 	}
+
 	s.state = queued
 	if s.inLane[l] {
 		return

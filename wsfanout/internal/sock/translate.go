@@ -33,6 +33,7 @@ func (s *Socket) acceptLocked(f *Frame, l Lane) {
 		s.queueLocked(f, l)
 		return
 	}
+
 	switch f = (*t).Translate(f); {
 	case f == nil:
 	case f.b[0]&0xf == opClose:
@@ -51,6 +52,7 @@ func (s *Socket) closeLocked(code int, reason string) {
 		s.appendCloseLocked(closeFrame(code, reason))
 		return
 	}
+
 	last, closing := (*t).TranslateClose(code, reason)
 	if last != nil {
 		s.queueLocked(last, Direct)

@@ -4,6 +4,8 @@ package sock
 
 import "net"
 
+// A tryWriter writes without blocking; see try_unix.go. On this platform, only a net.Conn that
+// implements it can do so.
 type tryWriter interface {
 	TryWrite(b []byte) (int, error)
 }

@@ -16,6 +16,7 @@ type tryWriter interface {
 	TryWrite(b []byte) (int, error)
 }
 
+// tryWriterOf returns nil if nc supports only blocking writes.
 func tryWriterOf(nc net.Conn) tryWriter {
 	switch c := nc.(type) {
 	case tryWriter:
@@ -23,7 +24,7 @@ func tryWriterOf(nc net.Conn) tryWriter {
 	case syscall.Conn:
 		if raw, err := c.SyscallConn(); err == nil {
 			t := &rawWriter{raw: raw}
-			t.fn = t.once
+			t.fn = t.write
 			return t
 		}
 	}
@@ -44,6 +45,7 @@ func (t *rawWriter) TryWrite(b []byte) (int, error) {
 	t.b = b
 	t.n = 0
 	t.err = nil
+
 	err := t.raw.Write(t.fn)
 	t.b = nil
 	if err == nil {
@@ -52,7 +54,9 @@ func (t *rawWriter) TryWrite(b []byte) (int, error) {
 	return t.n, err
 }
 
-func (t *rawWriter) once(fd uintptr) bool {
+// write is the callback for RawConn.Write. It always returns true, because false would wait for the
+// socket to become writable.
+func (t *rawWriter) write(fd uintptr) bool {
 	for t.n < len(t.b) {
 		n, err := rawio.Send(fd, t.b[t.n:])
 		if n > 0 {

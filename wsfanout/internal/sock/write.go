@@ -28,6 +28,7 @@ func (s *Socket) retryWrite(h *shard, now time.Time) {
 		s.mu.Unlock()
 		return
 	}
+
 	if now.Sub(s.blockedSince) > s.pool.cfg.WriteTimeout {
 		s.mu.Unlock()
 		s.abort()
@@ -36,6 +37,7 @@ func (s *Socket) retryWrite(h *shard, now time.Time) {
 		s.unlockAndNotify()
 		return
 	}
+
 	s.flushAndUnlock(h)
 }
 

@@ -23,6 +23,7 @@ type encoder struct {
 }
 
 func (e *encoder) uint(u uint64) { e.b = binary.AppendUvarint(e.b, u) }
+
 func (e *encoder) bool(v bool) {
 	if v {
 		e.b = append(e.b, 1)
@@ -30,15 +31,20 @@ func (e *encoder) bool(v bool) {
 		e.b = append(e.b, 0)
 	}
 }
+
 func (e *encoder) byte(v byte) { e.b = append(e.b, v) }
+
 func (e *encoder) bytes(v []byte) {
 	e.uint(uint64(len(v)))
 	e.b = append(e.b, v...)
 }
+
 func (e *encoder) text(s string) {
 	e.uint(uint64(len(s)))
 	e.b = append(e.b, s...)
 }
+
+// symbol writes the text of s on its first use in a frame, and its number afterwards.
 func (e *encoder) symbol(s string) {
 	var k uint64
 	if e.v2 {
@@ -52,17 +58,20 @@ func (e *encoder) symbol(s string) {
 		}
 		e.index[strings.Clone(s)] = uint64(len(e.index) + 1) // s may be borrowed
 	}
+
 	e.uint(k)
 	if k == 0 {
 		e.text(s)
 	}
 }
+
 func (e *encoder) optionalSymbol(s string) {
 	e.bool(s != "")
 	if s != "" {
 		e.symbol(s)
 	}
 }
+
 func (e *encoder) topic(s string) {
 	if e.v2 {
 		e.text(s)
@@ -70,19 +79,24 @@ func (e *encoder) topic(s string) {
 		e.symbol(s)
 	}
 }
+
 func (e *encoder) duration(d time.Duration) { e.uint(uint64(max(d, 0) / time.Millisecond)) }
+
 func (e *encoder) retention(r Retention) {
 	e.uint(uint64(r.Millis))
 	e.uint(uint64(r.Bytes))
 }
+
 func (e *encoder) term(t Term) {
 	e.uint(t.N)
 	e.symbol(t.Node)
 }
+
 func (e *encoder) position(p Position) {
 	e.term(p.Epoch)
 	e.uint(p.Offset)
 }
+
 func (e *encoder) record(r *Record) {
 	e.position(r.Position)
 	e.byte(byte(r.Kind))
@@ -93,6 +107,7 @@ func (e *encoder) record(r *Record) {
 		e.duration(r.Age)
 	}
 }
+
 func (e *encoder) termInfo(o TermInfo) {
 	e.term(o.Term)
 	e.symbol(o.Replica)
@@ -105,18 +120,22 @@ func (e *encoder) termInfo(o TermInfo) {
 	}
 	e.byte(f)
 }
+
 func (e *encoder) records(rs []*Record)   { list(e, rs, e.record) }
 func (e *encoder) symbolList(ss []string) { list(e, ss, e.symbol) }
+
 func (e *encoder) tip(t Tip) {
 	e.topic(t.Topic)
 	e.position(t.At)
 }
+
 func (e *encoder) cursor(c Cursor) {
 	e.position(c.Pos)
 	list(e, c.Seen, e.position)
 	e.text(c.Last)
 }
 
+// list writes the number of elements, and then each of them with f.
 func list[T any](e *encoder, xs []T, f func(T)) {
 	e.uint(uint64(len(xs)))
 	for _, x := range xs {
@@ -142,6 +161,7 @@ func (d *decoder) uint() uint64 {
 		d.b = d.b[1:]
 		return uint64(u)
 	}
+
 	u, n := binary.Uvarint(d.b)
 	if n <= 0 {
 		d.fail()
@@ -176,6 +196,7 @@ func (d *decoder) bool() bool {
 	return v == 1
 }
 
+// take reads a length and returns that many bytes, without copying them.
 func (d *decoder) take() []byte {
 	u := d.uint()
 	if u > uint64(len(d.b)) {
@@ -222,6 +243,7 @@ func (d *decoder) symbol() string {
 		d.symbols = append(d.symbols, s)
 		return s
 	}
+
 	if k > uint64(len(d.symbols)) {
 		d.fail()
 		return ""
@@ -232,6 +254,7 @@ func (d *decoder) symbol() string {
 // maxInterned bounds the node IDs that a decoder shares between frames.
 const maxInterned = 1024
 
+// intern returns b as a string. From V2 on, symbols are only node IDs, so equal ones share memory.
 func (d *decoder) intern(b []byte) string {
 	if !d.v2 {
 		return string(b)
@@ -254,6 +277,7 @@ func (d *decoder) topic() string {
 	return d.symbol()
 }
 
+// upTo reads a number, and fails if it is above most.
 func (d *decoder) upTo(most uint64) uint64 {
 	u := d.uint()
 	if u > most {

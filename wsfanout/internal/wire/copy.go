@@ -31,7 +31,7 @@ type Topic struct {
 	Start      Position  // the position at which the topic began or restarted
 	Base       Position  // the position before Records[0]
 	Tail       bool      // the receiver keeps its own records up to Base
-	Older      bool      // the sender has, or will have, records before Base (R22)
+	Older      bool      // the sender has, or will have, records before Base, to fetch later (R22)
 	Marks      []Mark    // oldest first
 	Records    []*Record // after Base
 	Committed  uint64    // the highest offset that the sender knows to be committed
@@ -109,18 +109,22 @@ type topicReader struct {
 	records Slab[Record]
 }
 
+// next reads a topic, which is valid until the next call.
 func (r *topicReader) next(d *decoder) *Topic {
 	t := &r.t
 	r.records.Reset()
+
 	t.Name, t.Start, t.FloorEpoch, t.Base = d.topic(), d.position(), d.term(), d.position()
 	t.Tail, t.Older = d.bool(), d.bool()
 	t.Marks, t.Records = t.Marks[:0], t.Records[:0]
+
 	for n := d.int(); n > 0 && !d.bad; n-- {
 		t.Marks = append(t.Marks, d.position())
 	}
 	for n := d.int(); n > 0 && !d.bad; n-- {
 		t.Records = append(t.Records, d.recordInto(r.records.New()))
 	}
+
 	t.Committed = d.uint()
 	if d.v2 {
 		t.Keep, t.Idle = d.retention(), d.duration()
@@ -146,6 +150,7 @@ type IDList struct {
 
 // Append adds an entry.
 func (l *IDList) Append(id ID) {
+	// An entry refers to its epoch by an index into l.Epochs.
 	epoch := len(l.Epochs) - 1
 	for epoch >= 0 && l.Epochs[epoch] != id.At.Epoch {
 		epoch--
@@ -153,6 +158,7 @@ func (l *IDList) Append(id ID) {
 	if epoch < 0 {
 		epoch, l.Epochs = len(l.Epochs), append(l.Epochs, id.At.Epoch)
 	}
+
 	e := encoder{b: l.Data}
 	e.text(id.Topic)
 	e.text(id.ID)
@@ -187,7 +193,8 @@ func (l *IDList) count() (n int) {
 	return n
 }
 
-// A Session holds the generated IDs that one origin may still repeat in a partition (R26).
+// A Session holds the generated IDs that one origin may still repeat in a partition. They are
+// remembered only until the origin reports their publishes finished (R26).
 type Session struct {
 	Origin  string
 	Oldest  uint64 // the origin has finished every publish below this number
@@ -211,6 +218,7 @@ func (e *encoder) copy(c *Copy) {
 	if c == nil {
 		return
 	}
+
 	e.term(c.Term)
 	e.uint(c.Length)
 	e.bool(c.Token)
@@ -218,6 +226,7 @@ func (e *encoder) copy(c *Copy) {
 	e.uint(c.Floor)
 	e.term(c.FloorEpoch)
 	e.uint(uint64(c.Topics.n))
+
 	if !e.v2 {
 		for t := range c.Topics.All() {
 			e.topicState(t)
@@ -225,11 +234,13 @@ func (e *encoder) copy(c *Copy) {
 		e.idsV1(c)
 		return
 	}
+
 	e.b = slices.Grow(e.b, len(c.Topics.data)+len(c.IDs.Data)+1024)
 	e.bytes(c.Topics.data)
 	e.duration(c.IDs.Clock)
 	list(e, c.IDs.Epochs, e.term)
 	e.bytes(c.IDs.Data)
+
 	e.term(c.Parent)
 	e.uint(c.ParentLength)
 	list(e, c.Sessions, func(s Session) {
@@ -241,6 +252,7 @@ func (e *encoder) copy(c *Copy) {
 			e.id(x.Topic, x.ID, x.At)
 		})
 	})
+
 	if e.v3 {
 		list(e, c.Ancestors, e.term)
 	}
@@ -260,6 +272,7 @@ func (e *encoder) idsV1(c *Copy) {
 		n += len(s.Entries)
 	}
 	e.uint(uint64(n))
+
 	for i, left := 0, stored; left > 0; left-- {
 		var id ID
 		id, i = c.IDs.At(i)
@@ -267,6 +280,7 @@ func (e *encoder) idsV1(c *Copy) {
 			e.id(id.Topic, id.ID, id.At)
 		}
 	}
+
 	for _, s := range c.Sessions {
 		for _, x := range s.Entries {
 			e.id(x.Topic, x.ID, x.At)
@@ -278,6 +292,7 @@ func (d *decoder) copy() *Copy {
 	if !d.bool() {
 		return nil
 	}
+
 	c := &Copy{
 		Term:       d.term(),
 		Length:     d.uint(),
@@ -286,10 +301,12 @@ func (d *decoder) copy() *Copy {
 		Floor:      d.uint(),
 		FloorEpoch: d.term(),
 	}
+
 	if !d.v2 {
 		d.listsV1(c)
 		return c
 	}
+
 	c.Topics = TopicList{d.int(), d.bytes()}
 	c.IDs = IDList{Clock: d.duration(), Epochs: listOf(d, d.term), Data: d.bytes()}
 	c.Parent, c.ParentLength = d.term(), d.uint()
@@ -306,12 +323,14 @@ func (d *decoder) copy() *Copy {
 	if d.v3 {
 		c.Ancestors = listOf(d, d.term)
 	}
+
 	if !c.Topics.valid() || c.IDs.count() < 0 {
 		d.fail()
 	}
 	return c
 }
 
+// valid reports whether the data holds exactly the announced number of topics.
 func (l TopicList) valid() bool {
 	r := topicReader{decoder: decoder{b: l.data, v2: true, borrow: true}}
 	for n := l.n; n > 0 && !r.bad; n-- {
@@ -320,6 +339,7 @@ func (l TopicList) valid() bool {
 	return !r.bad && len(r.b) == 0
 }
 
+// listsV1 reads the topics and IDs of a V1 copy, and stores them in the V2 encoding.
 func (d *decoder) listsV1(c *Copy) {
 	var r topicReader
 	var w TopicWriter

@@ -1,7 +1,9 @@
 package wire
 
+// A tag is the first byte of a message and gives its type.
 type tag uint8
 
+// message writes the fields of a message. Decoder.message reads them in the same order.
 func (e *encoder) message(m Message) {
 	switch m := m.(type) {
 	case *Prepare:
@@ -140,7 +142,9 @@ func (e *encoder) message(m Message) {
 
 // message reads the fields of a message. It returns nil for an unknown tag.
 func (d *Decoder) message(t tag, p Header) Message {
+	// The messages that every publish needs point into the frame; see Decoder.Decode.
 	d.borrow = t == tagPub || t == tagPubAck || t == tagRep || t == tagRepAck || t == tagLive
+
 	switch t {
 	case tagPrepare:
 		return &Prepare{Header: p, Term: d.term(), Replica: d.symbol()}

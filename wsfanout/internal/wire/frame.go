@@ -47,9 +47,11 @@ func (e *Encoder) Append(m Message) (full bool) {
 		e.v3 = e.Version >= V3
 		e.v4 = e.Version >= V4
 	}
+
 	if !e.v2 && m.tag() == tagWant {
 		return false
 	}
+
 	if len(e.b) == 0 {
 		e.b = append(append(e.b, e.Prefix...), byte(e.Version))
 	}
@@ -57,6 +59,8 @@ func (e *Encoder) Append(m Message) (full bool) {
 	e.byte(byte(m.tag()))
 	e.uint(uint64(m.Partition()))
 	e.message(m)
+
+	// In V1, each message is preceded by its length.
 	if !e.v2 {
 		var size [binary.MaxVarintLen64]byte
 		e.b = slices.Insert(e.b, at, binary.AppendUvarint(size[:0], uint64(len(e.b)-at))...)
@@ -74,12 +78,15 @@ func (e *Encoder) Frame() []byte {
 	if len(b) == 0 {
 		return nil
 	}
+
 	e.nodes = e.nodes[:0]
 	e.index = nil
+
 	if cap(b) > keep {
 		e.b = nil
 		return b
 	}
+
 	e.b = b[:0]
 	return bytes.Clone(b)
 }
@@ -115,14 +122,17 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 	if len(frame) == 0 || frame[0] < byte(V1) || frame[0] > byte(Newest) {
 		return nil, ErrFrame
 	}
+
 	d.b = frame[1:]
 	d.bad = false
 	d.v2, d.v3, d.v4 = frame[0] >= byte(V2), frame[0] >= byte(V3), frame[0] >= byte(V4)
+
 	for len(d.b) > 0 {
 		var m Message
 		if d.v2 {
 			m = d.message(tag(d.byte()), Header{Part: d.int()})
 		} else {
+			// A V1 message has a length, so one with an unknown tag can be skipped.
 			body := d.take()
 			rest := d.b
 			d.b = body
@@ -130,6 +140,7 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 			d.bad = d.bad || (m != nil && len(d.b) > 0)
 			d.b = rest
 		}
+
 		if d.bad || (m == nil && d.v2) {
 			return nil, ErrFrame
 		}

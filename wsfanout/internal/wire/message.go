@@ -3,7 +3,7 @@
 // A frame is a batch of messages from one node to another. There are four frame formats. Every node
 // reads V1, and a node sends a later format only to peers that have announced it. A field that is
 // marked with a format is zero after a frame of an earlier one. docs/fanout-internals.md describes
-// the formats.
+// the formats, and has the rules that are cited here by number and subject.
 package wire
 
 import (
@@ -59,7 +59,8 @@ type Header struct{ Part int }
 // Partition returns the partition.
 func (p Header) Partition() int { return p.Part }
 
-// A TermInfo is a term and the known facts about its replica, which R5 needs.
+// A TermInfo is a term and the known facts about its replica. A proposer needs them to verify that
+// one of the term's pair has responded (R5).
 type TermInfo struct {
 	Term         Term
 	Replica      string // the intended replica; "" if there is none or it is unknown
@@ -83,13 +84,14 @@ type Tip struct {
 }
 
 type (
-	// Prepare asks the receiver to refuse all lower terms (R2, R3).
+	// Prepare requests that the receiver refuse all lower terms (R2: proposing, R3: promising).
 	Prepare struct {
 		Header
 		Term    Term
 		Replica string
 	}
-	// Promise is the response to Prepare, with the member's state of the partition (R3, R4).
+	// Promise is the response to Prepare, with the member's state of the partition. The proposer
+	// adopts the best copy (R3: promising, R4: collecting).
 	Promise struct {
 		Header
 		Term    Term
@@ -99,43 +101,46 @@ type (
 		Replica string // the replica of Active
 		View    []string
 	}
-	// ViewUpdate notifies a proposer that the view of a member that has promised has changed (R4).
+	// ViewUpdate notifies a proposer that the view of a member that has promised has changed. The
+	// proposer waits for everyone in those views (R4).
 	ViewUpdate struct {
 		Header
 		Term Term
 		View []string
 	}
-	// Nack refuses a term because a higher one was promised (R9).
+	// Nack refuses a term because a higher one was promised, which always wins (R9).
 	Nack struct {
 		Header
 		Refused  Term
 		Promised TermInfo
 	}
-	// Install makes the receiver the replica of a term (R6, R7).
+	// Install makes the receiver the replica of a term (R6: choosing the epoch, R7: activating).
 	Install struct {
 		Header
 		Term Term
 		Copy *Copy
 	}
 	// Installed is the response to Install. If Complete is false, it is sent again with Complete
-	// set when the replica has finished its backfill (R22).
+	// set when the replica has fetched the older records (R22: backfill).
 	Installed struct {
 		Header
 		Term     Term
 		Complete bool
 	}
-	// Active announces the partition leader, which is the proposer of Term (R7, R8).
+	// Active announces the partition leader, which is the proposer of Term (R7: activating, R8:
+	// following).
 	Active struct {
 		Header
 		Term    Term
 		Replica string
 	}
-	// Offer asks the receiver to take over from the highest known term (R1).
+	// Offer invites the receiver to take over from the highest known term (R1: when to propose).
 	Offer struct {
 		Header
 		Highest TermInfo
 	}
-	// Pub asks the leader to append a message (R11, R12).
+	// Pub requests that the leader append a message. The origin repeats it until it is acknowledged
+	// (R11), and the leader recognizes a known ID (R12).
 	Pub struct {
 		Header
 		Topic     string
@@ -161,7 +166,8 @@ type (
 		Copies    int
 		NoReplica bool // the leader refused the message because it needs a replica and has none
 	}
-	// Rep replicates one record (R12, R13).
+	// Rep replicates one record that the leader has appended (R12). The replica accepts it only in
+	// the last term that it has promised (R13).
 	Rep struct {
 		Header
 		Term   Term
@@ -186,14 +192,14 @@ type (
 		Delivered bool // V3: the replica's own edge has these records and needs no Live (R29)
 		Acked     bool // V3: the replica has acknowledged each of them to its Rep.AckTo (R30)
 	}
-	// Sub subscribes an edge to a topic at the leader of exactly this term (R16).
+	// Sub subscribes an edge to a topic. Only the leader of exactly this term responds (R16).
 	Sub struct {
 		Header
 		Term       Term
 		Request    uint64
 		Topic      string
 		Cursor     Cursor
-		ReplayOnly bool // return the records after Cursor, but leave the registration alone (R18)
+		ReplayOnly bool // return the records after Cursor without registering (R18: resumes)
 		Window     Window
 	}
 	// SubOK is the response to Sub.
@@ -207,9 +213,10 @@ type (
 		Start      Position
 		Records    []*Record
 		ReplayOnly bool
-		Current    Term // V4: the epoch that the leader writes, or zero (R32)
+		Current    Term // V4: the epoch that the leader writes, or zero; for a cursor.Span (R32)
 	}
-	// Live carries one committed record to an edge (R14, R17).
+	// Live carries one record to an edge once it is committed (R14). The edge accepts it only while
+	// it is subscribed in the same term (R17).
 	Live struct {
 		Header
 		Term   Term
@@ -217,7 +224,8 @@ type (
 		Prev   Term // the epoch of the previous record
 		Record *Record
 	}
-	// Confirm asks the replica whether the sender is still the leader (R16, R23).
+	// Confirm has the replica check that the sender is still the leader, as before the report of a
+	// gap (R16) and after a pause (R23).
 	Confirm struct {
 		Header
 		Term   Term
@@ -229,7 +237,8 @@ type (
 		Term   Term
 		Number uint64
 	}
-	// Return gives the leader the topic ends that the sender is about to discard (R8).
+	// Return gives the leader the topic ends that the sender is about to discard, so that the
+	// leader reports a gap for those that its log lacks (R8).
 	Return struct {
 		Header
 		Term Term
@@ -257,19 +266,20 @@ type (
 		Request uint64
 		Topic   string
 	}
-	// Digest is a hash of the topics to which a node is subscribed in a partition (R17).
+	// Digest is a hash of the topics to which a node is subscribed in a partition. It is sent
+	// periodically, to find lost subscriptions (R17).
 	Digest struct {
 		Header
 		Term Term
 		Hash uint64
 	}
-	// Resub asks an edge to subscribe again, because its digest differs or records were withheld
-	// from it (R17).
+	// Resub makes an edge subscribe again, because its digest differs or records were withheld from
+	// it (R17: the edge).
 	Resub struct {
 		Header
 		Term Term
 	}
-	// Fetch asks for the records of a topic that end at a position (R22).
+	// Fetch requests the records of a topic that end at a position (R22: backfill).
 	Fetch struct {
 		Header
 		Topic  string
@@ -285,10 +295,11 @@ type (
 		Records []*Record
 		Older   bool // there are, or will be, more before Base
 	}
-	// Bye announces that the sender has handed everything over and is leaving (R5, R10).
+	// Bye announces that the sender has handed everything over and is leaving (R10). A replica that
+	// has left in this way counts as having responded to a proposer (R5).
 	Bye struct{ Header }
-	// Want asks a proposer to install this partition first, because a publish waits for it (R27).
-	// It is left out of V1 frames.
+	// Want requests that a proposer install this partition first, because a publish waits for it
+	// (R27). It is left out of V1 frames.
 	Want struct{ Header }
 )
 

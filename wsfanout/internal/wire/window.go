@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// A Window selects a part of the records that follow a cursor (R28). The zero Window selects all.
+// A Window selects a part of the records that follow a cursor, so that History transfers only those
+// (R28). The zero Window selects all.
 type Window struct {
 	Limit  int    // the number of messages, not counting gap records; 0 means all
 	Newest bool   // Limit keeps the newest messages instead of the oldest
@@ -18,6 +19,8 @@ func (w Window) Select(records []*Record) (from, to int) {
 	for w.Before != 0 && to > 0 && records[to-1].Offset >= w.Before {
 		to--
 	}
+
+	// Count the messages from the end that the limit keeps.
 	for i, n := 0, 0; i < to && w.Limit > 0; i++ {
 		at := i
 		if w.Newest {
@@ -26,6 +29,7 @@ func (w Window) Select(records []*Record) (from, to int) {
 		if records[at].Kind != Data {
 			continue
 		}
+
 		n++
 		if n == w.Limit && w.Newest {
 			return at, to
@@ -59,6 +63,7 @@ func takeWindow(c *Cursor) Window {
 	if !ok {
 		return Window{}
 	}
+
 	d := decoder{b: []byte(text)}
 	w := Window{Limit: d.int(), Before: d.uint()}
 	w.Newest = len(d.b) > 0

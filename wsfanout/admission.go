@@ -12,10 +12,12 @@ import (
 type admission struct {
 	mu     *protocolLock // the protocol lock, which orders enter and setAccept
 	accept atomic.Bool   // the hub is running and not draining; changed with mu held
-	// suspended says that the transport's node is not serving. It changes while all of delivery is
-	// locked.
+
+	// suspended says that the transport's node is not serving. It changes only while all of
+	// delivery is locked.
 	suspended atomic.Bool
 	started   chan struct{} // closed when accept has first been set
+
 	// handlers counts the goroutines that serve connections. It rises from zero only in enter, so
 	// it may be waited for once accept is false.
 	handlers sync.WaitGroup
@@ -54,10 +56,12 @@ type connCounts struct {
 func (c *connCounts) acquire(kind, key string, limit int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	k := [2]string{kind, key}
 	if c.counts[k] >= limit {
 		return false
 	}
+
 	if c.counts == nil {
 		c.counts = map[[2]string]int{}
 	}
@@ -65,6 +69,7 @@ func (c *connCounts) acquire(kind, key string, limit int) bool {
 	return true
 }
 
+// release undoes acquire.
 func (c *connCounts) release(kind, key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
+// The outbox reaches the hub through these variables of package archive.
 func init() {
 	archive.Attach = func(hub any, r archive.Reader) { hub.(*Hub).archive.Store(&r) }
 	archive.AttachPages = func(hub any, read delivery.PageFunc) {
@@ -21,7 +22,7 @@ func init() {
 	}
 	archive.KeepsOrder = func(hub any) bool {
 		h := hub.(*Hub)
-		return h.cfg.Broker != nil || h.proto.peers.allNumberPublishes()
+		return h.cfg.Broker != nil || h.proto.peers.allReadSequenceNumbers()
 	}
 }
 
@@ -49,6 +50,7 @@ func (p *clientPage) prepend(topic string, older []archive.Message) {
 	for _, m := range p.Messages {
 		retained[m.ID] = true
 	}
+
 	var messages []Message
 	var envelopes []delivery.Envelope
 	for _, m := range older {
@@ -58,6 +60,7 @@ func (p *clientPage) prepend(topic string, older []archive.Message) {
 			envelopes = append(envelopes, delivery.Envelope{ExceptUsers: m.ExceptUsers, ExceptConns: m.ExceptConns})
 		}
 	}
+
 	p.Messages, p.envelopes = slices.Concat(messages, p.Messages), slices.Concat(envelopes, p.envelopes)
 }
 
@@ -94,29 +97,33 @@ func (h *Hub) olderThan(
 	case before.Epoch == "": // Later messages are not part of the page, even if they are archived by now.
 		before = Position{Epoch: page.Next.Epoch, Offset: page.Next.Offset + 1}
 	}
+
 	from := frame.Position{Epoch: before.Epoch, Offset: before.Offset}
 	return h.readArchive(ctx, archive.Query{Topic: topic, From: from, Back: true, Limit: n})
 }
 
-// extend continues a page into the archive, if the retained messages have ended before the range
-// that o selects.
+// extendFromArchive continues a page into the archive, if the retained messages have ended before
+// the range that o selects.
 //
 // A translated client pages by offset alone, and a restart reuses offsets. It therefore reads the
 // archive only backwards, and gets the messages of other epochs without an offset.
-func (c *Conn) extend(ctx context.Context, topic string, o HistoryOptions, p *clientPage) error {
+func (c *Conn) extendFromArchive(ctx context.Context, topic string, o HistoryOptions, p *clientPage) error {
 	h := c.hub
 	switch {
 	case o.Newest && len(p.Messages) < o.Limit:
+		// The client pages backward, and the retained messages do not fill the page.
 		older, err := h.olderThan(ctx, topic, p.HistoryPage, o.Before, o.Limit-len(p.Messages))
 		if err != nil && len(p.Messages) > 0 {
 			p.More = true // The next page reports the error.
 			return nil
 		}
+
 		for i, m := range older.Messages {
 			if c.kind == translated && m.At.Epoch != p.Next.Epoch {
 				older.Messages[i].At.Offset = 0
 			}
 		}
+
 		if !p.Gap || older.Found {
 			p.Gap = p.Gap && p.hasHole()
 			p.More = older.More
@@ -124,21 +131,26 @@ func (c *Conn) extend(ctx context.Context, topic string, o HistoryOptions, p *cl
 		}
 		return err
 	case !o.Newest && c.kind != translated && (p.Gap || o.After.Epoch == ""):
+		// The client pages forward, from before the retained messages.
 		from := frame.Position{Epoch: o.After.Epoch, Offset: o.After.Offset}
 		older, err := h.readArchive(ctx, archive.Query{Topic: topic, From: from, Limit: o.Limit})
 		if err != nil || (from.Epoch != "" && !older.Found) {
 			return err
 		}
+
+		// Leave out the archived messages that are also retained.
 		if i := slices.IndexFunc(older.Messages, p.startsBy); i >= 0 {
 			older.Messages = older.Messages[:i]
 			older.More = false
 		}
+
 		// Without archived messages, a page from the oldest message keeps its gap.
 		nothingOlder := !older.Found && len(older.Messages) == 0
 		if p.Gap {
 			p.Gap = p.hasHole() || nothingOlder
 		}
 
+		// The archive fills a whole page, so the retained messages are left for a later one.
 		if older.More {
 			last := older.Messages[len(older.Messages)-1].At
 			*p = clientPage{HistoryPage: HistoryPage{More: true, Next: Position{Epoch: last.Epoch, Offset: last.Offset}}}

@@ -20,7 +20,7 @@ func TestArchiveHidesNoGap(t *testing.T) {
 		p := clientPage{HistoryPage: HistoryPage{
 			Messages: []Message{{Position: first}, {Position: last}}, Next: last, Gap: true,
 		}}
-		require.NoError(t, c.extend(t.Context(), "room", HistoryOptions{Limit: 9, Newest: newest}, &p))
+		require.NoError(t, c.extendFromArchive(t.Context(), "room", HistoryOptions{Limit: 9, Newest: newest}, &p))
 		require.True(t, p.Gap)
 	}
 }

@@ -35,11 +35,11 @@ type authGate struct {
 	overtakes                 int       // calls of open connections since the last handshake
 }
 
-// An authWaiter is a call that waits for its turn.
+// An authWaiter is a call that waits for a permit.
 type authWaiter struct {
-	turn  chan struct{} // closed when the call may begin
-	queue *list.List    // nil from then on
-	place *list.Element
+	permit chan struct{} // closed when the call may begin
+	queue  *list.List    // nil from then on
+	place  *list.Element
 }
 
 // moveTo takes w out of its queue, and appends it to another unless that is nil.
@@ -53,7 +53,7 @@ func (w *authWaiter) moveTo(queue *list.List) {
 	}
 }
 
-// enter waits for the turn of an open connection. If it returns nil, the caller must call leave.
+// enter waits for a permit for an open connection. If it returns nil, the caller must call leave.
 func (g *authGate) enter(ctx context.Context) error {
 	w := g.join(&g.open)
 	if w == nil {
@@ -61,7 +61,7 @@ func (g *authGate) enter(ctx context.Context) error {
 	}
 
 	select {
-	case <-w.turn:
+	case <-w.permit:
 		return nil
 	case <-ctx.Done():
 		g.withdraw(w)
@@ -86,7 +86,7 @@ func (g *authGate) enterHandshake(ctx context.Context, overdueAfter time.Duratio
 	defer overdue.Stop()
 
 	select {
-	case <-w.turn:
+	case <-w.permit:
 		return nil
 	case <-ctx.Done():
 		g.withdraw(w)
@@ -110,19 +110,19 @@ func (g *authGate) join(queue *list.List) *authWaiter {
 		return nil
 	}
 
-	w := &authWaiter{turn: make(chan struct{})}
+	w := &authWaiter{permit: make(chan struct{})}
 	w.moveTo(queue)
 	return w
 }
 
-// withdraw ends a wait. If the call has just been given its turn, the next one gets that.
+// withdraw ends a wait. If the call has just been given a permit, the next call gets that.
 func (g *authGate) withdraw(w *authWaiter) {
 	g.mu.Lock()
-	hasTurn := w.queue == nil
+	hasPermit := w.queue == nil
 	w.moveTo(nil)
 	g.mu.Unlock()
 
-	if hasTurn {
+	if hasPermit {
 		g.leave()
 	}
 }
@@ -143,9 +143,10 @@ func (g *authGate) leave() {
 
 	w := next.Value.(*authWaiter)
 	w.moveTo(nil)
-	close(w.turn)
+	close(w.permit)
 }
 
+// nextLocked returns the waiter that gets the next permit, or nil. It requires g.mu.
 func (g *authGate) nextLocked() *list.Element {
 	handshake := cmp.Or(g.handshakes.Front(), g.overdue.Front())
 	if g.open.Len() > 0 && g.overtakes < maxOvertakes {
@@ -157,8 +158,8 @@ func (g *authGate) nextLocked() *list.Element {
 	return cmp.Or(handshake, g.open.Front())
 }
 
-// authenticate calls check in the turn of a handshake. The wait does not count for the deadline,
-// which is zero if there is none.
+// authenticate calls check with the permit of a handshake. The wait for the permit does not count
+// for the deadline, which is zero if there is none.
 func (g *authGate) authenticate(
 	ctx context.Context, overdueAfter time.Duration, deadline time.Time, check func(context.Context) (Identity, error),
 ) (Identity, error) {

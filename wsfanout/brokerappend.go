@@ -31,6 +31,7 @@ func (as *appenders) startLocked(j appendJob) {
 	}
 }
 
+// spawnLocked starts a goroutine for a job. The caller holds the mutex of the job's shard.
 func (as *appenders) spawnLocked(j appendJob) {
 	as.tasks.spawnLocked(func(ctx context.Context) {
 		for next := j; next.shard != nil; {
@@ -45,6 +46,7 @@ func (as *appenders) work(ctx context.Context, j appendJob) appendJob {
 	began := as.now()
 	timeout, cancel := context.WithTimeout(ctx, as.timeout)
 	defer cancel()
+
 	for {
 		j.shard.call(timeout, &j.request)
 		select {

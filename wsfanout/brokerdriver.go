@@ -25,16 +25,16 @@ const (
 type brokerDriver struct {
 	*relay.Node
 	clock
-	broker  Broker
-	options func(topic string) TopicOptions
-	log     *slog.Logger
-	tasks   *taskGroup
-	locks   shardLocker
-	timeout time.Duration // for a request
-	pace    func()        // slows the caller down while delivery lags
-	reads   chan struct{} // a semaphore for reads
-	sender  brokerSender
-	shards  [shardCount]brokerShard
+	broker   Broker
+	options  func(topic string) TopicOptions
+	log      *slog.Logger
+	tasks    *taskGroup
+	locks    shardLocker
+	timeout  time.Duration // for a request
+	throttle func()        // slows the caller down while delivery lags
+	reads    chan struct{} // a semaphore for reads
+	sender   brokerSender
+	shards   [shardCount]brokerShard
 
 	appenders appenders
 	failures  refusalLimiter
@@ -53,7 +53,7 @@ type brokerShard struct {
 	lock   *shard // guards Shard and stops
 
 	// stops holds the stop function of each Broker.Follow by topic. The key "" is for the topic on
-	// which this node receives its turns to append. The map is nil after close.
+	// which this node receives the tickets of other writers. The map is nil after close.
 	stops map[string]func()
 }
 
@@ -61,6 +61,7 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 	b := pr.cfg.Broker
 	timeout := pr.cfg.timeouts.broker
 	_, sequenced := b.(Sequencer)
+
 	bd := &brokerDriver{
 		Node: relay.New(relay.Config{
 			ID:        id,
@@ -78,11 +79,12 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 		tasks:     &pr.tasks,
 		locks:     pr,
 		timeout:   timeout,
-		pace:      pr.delivery.ThrottlePeer,
+		throttle:  pr.delivery.ThrottlePeer,
 		reads:     make(chan struct{}, maxConcurrentBrokerReads),
 		sender:    brokerSender{broker: b, log: pr.log, tasks: &pr.tasks, timeout: timeout},
 		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob), timeout: timeout},
 	}
+
 	for i := range bd.shards {
 		bd.shards[i] = brokerShard{Shard: bd.Shard(i), driver: bd, lock: &pr.mu[i], stops: map[string]func(){}}
 	}
@@ -124,30 +126,30 @@ func (bs *brokerShard) input(fn func(now time.Duration)) {
 	bs.driver.locks.unlockShard(bs.lock)
 }
 
-// startLocked passes a request to a goroutine.
-func (bs *brokerShard) startLocked(a relay.Request) {
+// startLocked passes a request to a goroutine. The caller holds the shard's mutex.
+func (bs *brokerShard) startLocked(req relay.Request) {
 	bd := bs.driver
-	switch a.Kind {
+	switch req.Kind {
 	case relay.Append:
-		bd.appenders.startLocked(appendJob{bs, a})
+		bd.appenders.startLocked(appendJob{bs, req})
 	case relay.Send:
-		bd.sender.startLocked(a.Topic, a.Data)
+		bd.sender.startLocked(req.Topic, req.Data)
 	case relay.Close:
-		if stop := bs.stops[a.Topic]; stop != nil {
-			delete(bs.stops, a.Topic)
+		if stop := bs.stops[req.Topic]; stop != nil {
+			delete(bs.stops, req.Topic)
 			bd.tasks.spawnLocked(func(context.Context) { stop() })
 		}
 	default:
-		own := a // keeps a off the heap in the other cases
+		own := req // keeps req off the heap in the other cases
 		bd.tasks.spawnLocked(func(ctx context.Context) { bs.request(ctx, own) })
 	}
 }
 
 // request carries out one request under a timeout. Reads wait for the semaphore unless they are
 // urgent.
-func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
+func (bs *brokerShard) request(ctx context.Context, req relay.Request) {
 	bd := bs.driver
-	if a.Kind == relay.Read || (a.Kind == relay.Tail && !a.Urgent) {
+	if req.Kind == relay.Read || (req.Kind == relay.Tail && !req.Urgent) {
 		select {
 		case bd.reads <- struct{}{}:
 			defer func() { <-bd.reads }()
@@ -155,45 +157,49 @@ func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 			return
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, bs.driver.timeout)
 	defer cancel()
-	bs.call(ctx, &a)
+	bs.call(ctx, &req)
 }
 
 // call calls the broker and gives the shard the result.
-func (bs *brokerShard) call(ctx context.Context, a *relay.Request) {
+func (bs *brokerShard) call(ctx context.Context, req *relay.Request) {
 	var r relay.Result
 	bd := bs.driver
 	b := bd.broker
-	topic := a.Topic
-	if a.Span != nil {
-		ctx = hint.WithSpan(ctx, a.Span)
+	topic := req.Topic
+	if req.Span != nil {
+		ctx = hint.WithSpan(ctx, req.Span)
 	}
-	switch a.Kind {
+
+	switch req.Kind {
 	case relay.Pause:
-		time.Sleep(a.Delay)
+		time.Sleep(req.Delay)
 	case relay.Open:
 		r.Limits = bd.limitsOf(topic)
 		r.Err = bs.follow(ctx, topic, topic, func(e Entry) {
 			bs.input(func(now time.Duration) { bs.Entry(now, topic, relay.Entry(e)) })
-			bd.pace()
+			bd.throttle()
 		}, func() { bs.input(func(now time.Duration) { bs.ReportLoss(now, topic) }) })
 	case relay.Listen:
-		r.Err = bs.follow(ctx, "", topic, bd.receiveTurn, func() {})
+		r.Err = bs.follow(ctx, "", topic, bd.receiveTicket, func() {})
 	case relay.Read:
-		r.Log, r.Err = relayLog(b.Read(ctx, topic, a.After))
+		r.Log, r.Err = relayLog(b.Read(ctx, topic, req.After))
 	case relay.Tail:
 		r.Log, r.Err = relayLog(b.Last(ctx, topic))
 	case relay.Append:
-		r = appendBatch(ctx, b, a)
+		r = appendBatch(ctx, b, req)
 		if errors.Is(r.Err, ErrMoved) {
 			r.Err = relay.ErrMoved
 		}
 	}
+
 	if r.Err != nil && !errors.Is(r.Err, relay.ErrMoved) && ctx.Err() != context.Canceled {
 		bd.logFailure(topic, r.Err)
 	}
-	bs.input(func(now time.Duration) { bs.HandleResponse(now, a, &r) })
+
+	bs.input(func(now time.Duration) { bs.HandleResponse(now, req, &r) })
 }
 
 // logFailure logs at a limited rate, because an outage of the broker fails the requests of all topics.
@@ -213,8 +219,8 @@ func (bd *brokerDriver) limitsOf(topic string) hint.Limits {
 	return hint.Limits{Age: o.MaxAge, Bytes: o.MaxBytes}
 }
 
-// receiveTurn gives another hub's ticket to the shard of the topic that it is for.
-func (bd *brokerDriver) receiveTurn(e Entry) {
+// receiveTicket gives another hub's ticket to the shard of the topic that it is for.
+func (bd *brokerDriver) receiveTicket(e Entry) {
 	bs := &bd.shards[bd.ShardOfTurn(e.Data).Index()]
 	bs.input(func(now time.Duration) { bs.Turn(now, e.Data) })
 }
@@ -225,12 +231,14 @@ func (bs *brokerShard) follow(ctx context.Context, key, topic string, fn func(En
 	if err != nil {
 		return err
 	}
+
 	bs.lock.mu.Lock()
 	closed := bs.stops == nil
 	if !closed {
 		bs.stops[key] = stop
 	}
 	bs.lock.mu.Unlock()
+
 	if closed {
 		stop()
 	}
@@ -238,11 +246,12 @@ func (bs *brokerShard) follow(ctx context.Context, key, topic string, fn func(En
 }
 
 // appendBatch appends as many of the request's entries as the broker accepts in one round trip.
-func appendBatch(ctx context.Context, b Broker, a *relay.Request) relay.Result {
-	ids := a.Batch.IDs
-	data := a.Batch.Data
+func appendBatch(ctx context.Context, b Broker, req *relay.Request) relay.Result {
+	ids := req.Batch.IDs
+	data := req.Batch.Data
+
 	if s, ok := b.(Sequencer); ok {
-		all, err := s.AppendNext(hint.WithLimits(ctx, a.Batch.Limits), a.Topic, ids, data, a.Batch.IDTTL)
+		all, err := s.AppendNext(hint.WithLimits(ctx, req.Batch.Limits), req.Topic, ids, data, req.Batch.IDTTL)
 		if err == nil && len(all) != len(ids) {
 			err = fmt.Errorf("AppendNext returned %d positions for %d entries", len(all), len(ids))
 		}
@@ -252,13 +261,16 @@ func appendBatch(ctx context.Context, b Broker, a *relay.Request) relay.Result {
 		}
 		return r
 	}
+
 	if batcher, ok := b.(BatchAppender); ok && len(ids) > 1 {
-		n, last, err := batcher.AppendBatch(ctx, a.Log, a.Topic, ids, a.After, data)
+		n, last, err := batcher.AppendBatch(ctx, req.Log, req.Topic, ids, req.After, data)
 		if n > 0 || err != nil {
 			return relay.Result{Count: n, Entry: relay.Entry{Number: last}, Err: err}
 		}
 	}
-	e, again, err := b.Append(ctx, a.Log, a.Topic, ids[0], a.After, data[0])
+
+	// The broker takes no batches, there is only one entry, or AppendBatch has stored nothing.
+	e, again, err := b.Append(ctx, req.Log, req.Topic, ids[0], req.After, data[0])
 	return relay.Result{Count: 1, Entry: relay.Entry(e), Duplicate: again, Err: err}
 }
 

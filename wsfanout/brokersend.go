@@ -24,9 +24,9 @@ const (
 	maxSendGoroutines = 4096
 )
 
-// A brokerSender passes ephemeral messages and turns to Broker.Send. The messages that arrive until
-// a goroutine is ready share that goroutine and its timeout, and the broker's client can write them
-// together.
+// A brokerSender passes ephemeral messages and the tickets of writers to Broker.Send. The messages
+// that arrive until a goroutine is ready share that goroutine and its timeout, and the broker's
+// client can write them together.
 type brokerSender struct {
 	broker  Broker
 	log     *slog.Logger
@@ -66,6 +66,7 @@ func (s *brokerSender) startLocked(topic string, data []byte) {
 	if s.backlog > maxSendBacklog {
 		return
 	}
+
 	if s.open == nil || len(s.open.messages) == maxSendBatch {
 		if s.running >= maxSendGoroutines {
 			return
@@ -75,11 +76,13 @@ func (s *brokerSender) startLocked(topic string, data []byte) {
 		s.open = batch
 		s.tasks.spawnLocked(func(ctx context.Context) { s.send(ctx, batch) })
 	}
+
 	s.open.messages = append(s.open.messages, outgoing{topic, data})
 	s.open.size += len(data) + sendOverhead
 	s.backlog += len(data) + sendOverhead
 }
 
+// send is the goroutine of a batch. It closes the batch to further messages and sends it.
 func (s *brokerSender) send(ctx context.Context, batch *sendBatch) {
 	runtime.Gosched() // lets the publishers that are ready to run join the batch
 	s.mu.Lock()
@@ -87,9 +90,11 @@ func (s *brokerSender) send(ctx context.Context, batch *sendBatch) {
 		s.open = nil
 	}
 	s.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	s.sendAll(ctx, batch)
+
 	s.mu.Lock()
 	s.running -= 1 + batch.helpers
 	s.backlog -= batch.size
@@ -102,6 +107,7 @@ func (s *brokerSender) sendAll(ctx context.Context, batch *sendBatch) {
 		s.sendOne(ctx, batch.messages[0])
 		return
 	}
+
 	sendRest := func() { batch.take(func(m outgoing) { s.sendOne(ctx, m) }) }
 	var rest sync.WaitGroup
 	rest.Add(1)
@@ -115,6 +121,7 @@ func (s *brokerSender) sendAll(ctx context.Context, batch *sendBatch) {
 			rest.Go(sendRest)
 		}
 	})
+
 	sendRest()
 	if !slow.Stop() {
 		rest.Wait()

@@ -7,26 +7,26 @@ import (
 	"time"
 )
 
-// A lane says which other calls of its connection a call waits for.
-type lane uint8
+// A callOrder says which other calls of its connection a call waits for.
+type callOrder uint8
 
 const (
-	// laneOrdered calls run one at a time, in the order of their frames.
-	laneOrdered lane = iota
-	// laneConcurrent calls start after the ordered calls before them. Up to MaxRequests run at once,
-	// and no other call waits for them.
-	laneConcurrent
-	// laneRefresh calls overtake those that wait. They start after OnConnect and each other, and
+	// orderSerial calls run one at a time, in the order of their frames.
+	orderSerial callOrder = iota
+	// orderConcurrent calls start after the serial calls before them. Up to MaxRequests run at
+	// once, and no other call waits for them.
+	orderConcurrent
+	// orderRefresh calls overtake those that wait. They start after OnConnect and each other, and
 	// unless MaxRequests is above 1, after any other running call. No other call starts meanwhile,
 	// so the frames after a refresh are handled with the new identity.
-	laneRefresh
-	// laneConnect holds the call of OnConnect, for which all others wait.
-	laneConnect
+	orderRefresh
+	// orderConnect is for the call of OnConnect, for which all others wait.
+	orderConnect
 )
 
 // A call is work that a connection's reader has queued, usually the handling of one frame.
 type call struct {
-	lane    lane
+	order   callOrder
 	size    int    // its share of callQueue.size while it waits
 	ref     uint64 // by which the client can cancel it, or 0
 	publish bool   // it runs even if the client has left; see settleTime
@@ -37,20 +37,21 @@ type call struct {
 // A callQueue decides when the calls of one connection run. The reader only adds to it, and so is
 // free to respond to pings. It exists only while it has calls, and Conn.mu guards it.
 type callQueue struct {
-	waiting []*call // refreshes first, and otherwise in the order of arrival
-	size    int     // the sum of the sizes of the waiting calls
-	running []*call
-	inLane  [laneConnect + 1]int // how many calls run
-	started time.Time            // when the latest call started
-	changed chan struct{}        // closed at the next change; nil if nothing waits for one
+	waiting   []*call // refreshes first, and otherwise in the order of arrival
+	size      int     // the sum of the sizes of the waiting calls
+	running   []*call
+	runningBy [orderConnect + 1]int // how many calls of each callOrder run
+	started   time.Time             // when the latest call started
+	changed   chan struct{}         // closed at the next change; nil if nothing waits for one
 
 	replying sync.Mutex // held by a running call while it waits for room in the socket
 }
 
+// add queues a call at the end, or a refresh behind the other refreshes.
 func (q *callQueue) add(c *call) {
 	i := len(q.waiting)
-	if c.lane == laneRefresh {
-		for i > 0 && q.waiting[i-1].lane != laneRefresh {
+	if c.order == orderRefresh {
+		for i > 0 && q.waiting[i-1].order != orderRefresh {
 			i--
 		}
 	}
@@ -60,18 +61,19 @@ func (q *callQueue) add(c *call) {
 
 // next marks a call that may start as running and returns it, or returns nil.
 func (q *callQueue) next(maxConcurrent int) *call {
-	if q.inLane[laneConnect]+q.inLane[laneRefresh] > 0 {
+	if q.runningBy[orderConnect]+q.runningBy[orderRefresh] > 0 {
 		return nil
 	}
+
 	for i, c := range q.waiting {
-		if overtakes := c.lane == laneRefresh && maxConcurrent > 1; !overtakes && q.inLane[laneOrdered] > 0 {
+		if overtakes := c.order == orderRefresh && maxConcurrent > 1; !overtakes && q.runningBy[orderSerial] > 0 {
 			break
 		}
-		if c.lane != laneConcurrent || q.inLane[laneConcurrent] < maxConcurrent {
+		if c.order != orderConcurrent || q.runningBy[orderConcurrent] < maxConcurrent {
 			q.removeWaiting(i)
 			q.running = append(q.running, c)
 			q.started = time.Now()
-			q.inLane[c.lane]++
+			q.runningBy[c.order]++
 			return c
 		}
 	}
@@ -86,7 +88,7 @@ func (q *callQueue) removeWaiting(i int) {
 
 func (q *callQueue) finish(c *call) {
 	q.running = slices.DeleteFunc(q.running, func(other *call) bool { return other == c })
-	q.inLane[c.lane]--
+	q.runningBy[c.order]--
 	q.notify()
 }
 

@@ -16,7 +16,7 @@ import (
 // ready.
 const failoverTimeout = 30 * time.Second
 
-// A failoverTimer tells an ordinary failover from a cluster that cannot find leaders.
+// A failoverTimer distinguishes an ordinary failover from a cluster that cannot find leaders.
 type failoverTimer struct {
 	hadAllLeaders   bool          // every partition has had a leader once
 	leaderlessSince time.Duration // 0 while every partition has a leader
@@ -57,6 +57,7 @@ func (h *Hub) checkLinks() error {
 	if node == nil {
 		return nil
 	}
+
 	stalled, err := node.LinksStalled()
 	if stalled < health.StallAfter {
 		return nil
@@ -70,6 +71,7 @@ func (pr *protocol) brokerErrLocked() error {
 	if pr.broker == nil {
 		return nil
 	}
+
 	err := pr.broker.Err()
 	if b := pr.peers.bus; b != nil && err == nil {
 		err = b.Err()
@@ -80,10 +82,12 @@ func (pr *protocol) brokerErrLocked() error {
 	return err
 }
 
+// check returns the first problem of the hub itself, or nil.
 func (h *Hub) check() error {
 	if h.life.Closed() {
 		return ErrClosed
 	}
+
 	delay := cpulag.Delay()
 	h.proto.mu.Lock()
 	defer h.proto.mu.Unlock()
@@ -103,13 +107,18 @@ func (h *Hub) check() error {
 		return health.Failure(errors.New("wsfanout: process was paused a moment ago"),
 			"wait; if it happens again, look for swapping or a throttled CPU")
 	}
+
 	if err := h.proto.brokerErrLocked(); err != nil {
 		return health.Failure(errors.New("wsfanout: the broker is failing: "+err.Error()),
 			"check that its servers are running and reachable from this node")
 	}
+
 	stats := h.proto.node.Stats()
 	n := stats.Leaderless
 	failingOver := h.failover.observe(n, h.now())
+
+	// A peak of load that all nodes share must not make all of them unready, so a starved process
+	// only warns, even after failoverTimeout.
 	outlastsPeak := h.failover.hadAllLeaders && delay >= cpulag.Starved
 	if n > 0 {
 		err := fmt.Errorf("wsfanout: %d of 1024 partitions have no leader", n)
@@ -119,6 +128,7 @@ func (h *Hub) check() error {
 		}
 		return health.Failure(err, remedy)
 	}
+
 	if n := stats.Solo; n > 0 && len(h.proto.peers.viewLocked().Alive) > 1 {
 		return health.Warning(fmt.Errorf("wsfanout: %d partitions have one copy", n),
 			"wait until they are copied before another node stops")

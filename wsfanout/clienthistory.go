@@ -50,6 +50,7 @@ func (c *Conn) onHistory(ctx context.Context, f *frame.Client) {
 			done.Code, done.Error = clientVisible(err)
 		}
 	}
+
 	c.send(done)
 }
 
@@ -59,6 +60,7 @@ func (c *Conn) sendHistory(ctx context.Context, f *frame.Client, done *frame.Ser
 	if err != nil {
 		return err
 	}
+
 	for _, m := range page.Messages {
 		c.waitForDrain(ctx)
 		if ctx.Err() != nil {
@@ -67,6 +69,7 @@ func (c *Conn) sendHistory(ctx context.Context, f *frame.Client, done *frame.Ser
 		item := frame.Server{Type: frame.Item, Ref: f.Ref, Epoch: m.Position.Epoch, Offset: m.Position.Offset, ID: m.ID}
 		c.reply(ctx, sock.Text(frame.WithData(item, m.Data)))
 	}
+
 	done.Epoch = page.Next.Epoch
 	done.Offset = page.Next.Offset
 	done.More = page.More
@@ -80,14 +83,17 @@ func (c *Conn) visiblePage(ctx context.Context, f *frame.Client) (HistoryPage, e
 	if err != nil {
 		return HistoryPage{}, err
 	}
+
 	page, envelopes, err := c.readPage(ctx, f)
 	if err != nil {
 		return HistoryPage{}, err
 	}
+
 	// The page may hold messages that were published after the permission was withdrawn.
 	if _, err := c.authorizeHistory(ctx, f.Topic, &granted); err != nil {
 		return HistoryPage{}, err
 	}
+
 	visible := page.Messages[:0]
 	for i, m := range page.Messages {
 		if !envelopes[i].Excludes(&c.out) {
@@ -111,6 +117,7 @@ func (c *Conn) authorizeHistory(ctx context.Context, topic string, earlier *gran
 	if err := c.waitUntilReleased(ctx); err != nil {
 		return g, err
 	}
+
 	g = grant{c.hub.revoker.revoked.number.Load(), c.refreshed.Load(), c.subscribedByServer(topic)}
 	if earlier == nil || g != *earlier {
 		err = c.authorize(ctx, c.Identity(), topic)
@@ -128,12 +135,13 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 	} else if f.Before != nil {
 		o.Before = Position{Epoch: f.Before.Epoch, Offset: f.Before.Offset}
 	}
+
 	limited, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query)
 	defer cancel()
 	page, envelopes, err := c.hub.readHistory(limited, f.Topic, o)
 	if err == nil {
 		extended := clientPage{page, envelopes}
-		err = c.extend(limited, f.Topic, o, &extended)
+		err = c.extendFromArchive(limited, f.Topic, o, &extended)
 		page = extended.HistoryPage
 		envelopes = extended.envelopes
 	}
@@ -143,11 +151,15 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 		}
 		return page, nil, err
 	}
+
 	all := page.Messages
 	if len(all) == 0 {
 		page.Next = cmp.Or(o.Before, page.Next)
 		return page, nil, nil
 	}
+
+	// Cut the page to the limit and to maxPageBytes. A backward page loses its oldest messages, and
+	// a forward page its newest.
 	from, to := 0, len(all)
 	size := 0
 	for _, m := range all {
@@ -167,6 +179,7 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 	if o.Newest {
 		page.Next = all[from].Position
 	}
+
 	page.Messages = slices.Clone(all[from:to]) // A slow client must not keep the others in memory.
 	return page, slices.Clone(envelopes[from:to]), nil
 }
@@ -197,11 +210,13 @@ func (c *Conn) findRecentStarts(ctx context.Context, all []wantedTopic, last map
 	if len(last) == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	slots := make(chan struct{}, maxConcurrentReads)
+
 	for i := range all {
 		w := &all[i]
 		if w.err != nil || last[w.topic] == 0 {
@@ -225,20 +240,27 @@ func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*deliv
 	if err != nil {
 		return nil, err
 	}
+
 	older := c.archivedBefore(ctx, topic, clientPage{page, envelopes}, n-len(page.Messages))
 	if len(page.Messages) == 0 && len(older) == 0 {
 		return nil, nil
 	}
+
+	// Unless the topic has more than n messages, the subscription starts at the oldest one.
 	r := &delivery.RecentStart{From: unknownPosition, Offset: page.Next.Offset, Epochs: []string{page.Next.Epoch}, Older: forDelivery(older)}
 	if len(page.Messages) == 0 {
 		return r, nil
 	}
+
 	first := page.Messages[0].Position
 	r.Offset = first.Offset - 1
+
+	// The extra message is not sent. The subscription starts after it.
 	if len(page.Messages) > n {
 		r.From.Offset, r.Offset = first.Offset, first.Offset
 		r.From.Epoch, err = cursor.ParseTerm(first.Epoch)
 	}
+
 	for _, m := range page.Messages {
 		r.Epochs = append(r.Epochs, m.Position.Epoch)
 	}
@@ -252,12 +274,14 @@ func (c *Conn) archivedBefore(ctx context.Context, topic string, p clientPage, n
 	if n <= 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query/3)
 	defer cancel()
 	older, err := c.hub.olderThan(ctx, topic, p.HistoryPage, Position{}, n)
 	if err != nil {
 		c.logFailure("history not read", err)
 	}
+
 	retained := len(p.Messages)
 	p.prepend(topic, older.Messages)
 	for i, m := range p.Messages[:len(p.Messages)-retained] {

@@ -13,7 +13,8 @@ func (c clock) now() time.Duration { return time.Since(c.start) }
 
 // A pauseDetector notices that the process was not scheduled for a while, as during a SIGSTOP or
 // heavy swapping. The protocol gets an input at least every tickInterval, so a much longer time
-// between two inputs is a pause (R23). The protocol lock guards the fields.
+// between two inputs is a pause. A leader must then confirm that it still leads (R23). The protocol
+// lock guards the fields.
 type pauseDetector struct {
 	started   bool // lastInput is set
 	lastInput time.Duration

@@ -33,8 +33,8 @@ func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) 
 }
 
 // UnsubscribeUser ends the user's subscriptions to the topics on all nodes, however they began, and
-// tells the clients. When it returns, those connections receive nothing that is published next. A
-// call of Authorize or OnConnect that is still running cannot bring a subscription back. Withdraw
+// notifies the clients. When it returns, those connections receive nothing that is published next.
+// A call of Authorize or OnConnect that is still running cannot bring a subscription back. Withdraw
 // the permission first, or the client can subscribe again.
 //
 // Errors are those of [Hub.SubscribeUser]. A failed or unreachable node applies the call when it
@@ -47,8 +47,8 @@ func (h *Hub) UnsubscribeUser(ctx context.Context, user string, topics ...string
 // SendConn calls [Conn.Send] for the connection with this ID, on whichever node it is. It returns
 // ErrNoConn if there is no such connection, or if it is on a node of a release without this
 // feature. If the node does not respond within 10 s, the error wraps ErrUnreachable, and the
-// message may or may not have been queued. A node that this hub has never heard from gets the
-// shorter wait of [Hub.SubscribeUser], and then the error is ErrNoConn.
+// message may or may not have been queued. A node that this hub has never had a message from gets
+// the shorter wait of [Hub.SubscribeUser], and then the error is ErrNoConn.
 func (h *Hub) SendConn(ctx context.Context, connID string, data []byte) error {
 	if err := h.checkDirect(data); err != nil {
 		return err
@@ -73,8 +73,8 @@ const (
 	opExists      = "exists" // fails unless the connection is open
 )
 
-// A command is an operation on connections, which any node can ask another to carry out. Its JSON
-// is wire format.
+// A command is an operation on connections, which any node can send to another to carry out. Its
+// JSON is wire format.
 type command struct {
 	Op        string   `json:"op"`
 	User      string   `json:"user,omitempty"`
@@ -87,6 +87,7 @@ type command struct {
 	Reconnect bool     `json:"reconnect,omitempty"`
 }
 
+// removal returns the revocation that an opUnsubscribe stands for.
 func (c *command) removal() revocation {
 	return revocation{ID: c.Removal, User: c.User, Topics: c.Topics}
 }
@@ -127,6 +128,7 @@ func (cm *commander) commandUser(ctx context.Context, verb string, cmd *command)
 			err = cm.broadcast(ctx, cmd)
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("wsfanout: %s user: %w", verb, err)
 	}
@@ -170,6 +172,7 @@ func (cm *commander) subscribeLocal(user string, topics []string) (wait func(con
 	if err := callRecovering(cm.log, "Topic", func() error { opts = cm.cfg.optionsOfAll(topics); return nil }); err != nil {
 		return nil, errors.New("Config.Topic panicked")
 	}
+
 	var started []chan struct{}
 	d := cm.delivery
 	d.WithLock(func() {
@@ -177,15 +180,19 @@ func (cm *commander) subscribeLocal(user string, topics []string) (wait func(con
 			if c.kind == inProcess {
 				continue // A Subscription has one topic.
 			}
+
+			// This subscription is newer than the removals during a running OnConnect or Authorize.
 			for _, t := range topics {
 				if c.pendingAuth != nil {
 					delete(c.pendingAuth.removed, t)
 				}
 			}
+
 			err = cmp.Or(err, c.subscribeLocked(topics, opts))
 			started = append(started, d.StartingLocked(&c.out, topics)...)
 		}
 	})
+
 	if err != nil || len(started) == 0 {
 		return nil, err
 	}

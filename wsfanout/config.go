@@ -257,8 +257,8 @@ type Config struct {
 
 const (
 	tickInterval  = 100 * time.Millisecond
-	minRetryAfter = 3 // in seconds; a 503 asks for up to twice as much
-	highWater     = 256 << 10
+	minRetryAfter = 3         // in seconds; a 503 gives up to twice as much
+	highWater     = 256 << 10 // bytes queued per socket above which its subscribers fall behind
 	maxTopicLen   = 255
 	maxIDLen      = 255
 	maxMethodLen  = 255
@@ -268,12 +268,14 @@ const (
 
 func (c *Config) authenticates() bool { return c.Authenticate != nil || c.AuthenticateFrame != nil }
 
+// validate returns one error that lists all problems of the configuration.
 func (c Config) validate() error {
 	var errs []error
 	forHTTP := c.OnConnect != nil || c.OnMessage != nil || c.OnRequest != nil || len(c.Origins)+len(c.Subprotocols) > 0
 	if forHTTP && !c.authenticates() {
 		errs = append(errs, errors.New("Config.Authenticate is nil: set it or AuthenticateFrame; to admit everyone, return a zero Identity"))
 	}
+
 	if nilcheck.IsNilPointer(c.Transport) {
 		errs = append(errs, fmt.Errorf("Config.Transport is a nil %T: give a running one, or leave the field out for one node", c.Transport))
 	} else if err := serving.NeedLinks(c.Transport); err != nil {
@@ -286,6 +288,7 @@ func (c Config) validate() error {
 	if nilcheck.IsNilPointer(c.Cursors) {
 		errs = append(errs, fmt.Errorf("Config.Cursors is a nil %T: give an open store, or leave the field out", c.Cursors))
 	}
+
 	for _, o := range c.Origins {
 		if _, err := path.Match(o, ""); err != nil || o == "" {
 			errs = append(errs, fmt.Errorf("Config.Origins has %q: give host patterns such as chat.example.com or *.example.com", o))
@@ -297,12 +300,14 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf("Config.Subprotocols has %q: give one name per entry, such as chat.v1", p))
 		}
 	}
+
 	if c.OnGap != nil && c.FillGap != nil {
 		errs = append(errs, errors.New("Config has both OnGap and FillGap: set only FillGap"))
 	}
 	if c.Bridge && c.Broker == nil {
 		errs = append(errs, errors.New("Config.Bridge without a Broker: set Broker too, or leave Bridge out"))
 	}
+
 	if c.MinCopies < 0 || c.MinCopies > 2 {
 		errs = append(errs, fmt.Errorf("MinCopies is %d: give 1 or 2", c.MinCopies))
 	}
@@ -317,6 +322,7 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf("MinMembers is %d with a Broker: the broker has its own quorum; leave it 0", c.MinMembers))
 		}
 	}
+
 	if c.MaxMemory != 0 && c.MaxMemory < minMemory {
 		errs = append(errs, fmt.Errorf("MaxMemory is %d: give at least %d bytes, or 0 for 256 MiB", c.MaxMemory, minMemory))
 	}
@@ -324,15 +330,26 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("MaxMessage is %d: give at most 1048576 and send a reference to what is larger", c.MaxMessage))
 	}
 	for name, n := range map[string]int64{
-		"MinMembers": int64(c.MinMembers), "MaxConns": int64(c.MaxConns), "MaxPerUser": int64(c.MaxPerUser), "MaxPerAddress": int64(c.MaxPerAddress), "MaxPresence": int64(c.MaxPresence), "MaxBytesPerSecond": int64(c.MaxBytesPerSecond), "MaxTopics": int64(c.MaxTopics),
-		"MaxMessage": int64(c.MaxMessage), "MaxFrame": c.MaxFrame, "MaxPerSecond": int64(c.MaxPerSecond),
-		"MaxRequests": int64(c.MaxRequests), "PingInterval": int64(c.PingInterval), "DrainSpread": int64(c.DrainSpread),
-		"MaxAuthCalls": int64(c.MaxAuthCalls),
+		"MinMembers":        int64(c.MinMembers),
+		"MaxConns":          int64(c.MaxConns),
+		"MaxPerUser":        int64(c.MaxPerUser),
+		"MaxPerAddress":     int64(c.MaxPerAddress),
+		"MaxPresence":       int64(c.MaxPresence),
+		"MaxBytesPerSecond": int64(c.MaxBytesPerSecond),
+		"MaxTopics":         int64(c.MaxTopics),
+		"MaxMessage":        int64(c.MaxMessage),
+		"MaxFrame":          c.MaxFrame,
+		"MaxPerSecond":      int64(c.MaxPerSecond),
+		"MaxRequests":       int64(c.MaxRequests),
+		"PingInterval":      int64(c.PingInterval),
+		"DrainSpread":       int64(c.DrainSpread),
+		"MaxAuthCalls":      int64(c.MaxAuthCalls),
 	} {
 		if n < 0 {
 			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive value", name, n))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("wsfanout: invalid configuration:\n%w", err)
 	}
@@ -345,10 +362,12 @@ func (c *Config) setDefaults() {
 			*p = n
 		}
 	}
+
 	c.timeouts = defaultTimeouts
 	c.loggedBadTopic = new(atomic.Bool)
 	c.setsConnLimits = c.MaxConns != 0 || c.MaxPerUser != 0
 	c.Subprotocols = append(slices.Clone(c.Subprotocols), frame.Subprotocol)
+
 	def(&c.MinCopies, 1)
 	def(&c.MinMembers, 1)
 	def(&c.MaxConns, 50_000)
@@ -362,6 +381,7 @@ func (c *Config) setDefaults() {
 	def(&c.MaxPerSecond, 20)
 	def(&c.MaxRequests, 1)
 	def(&c.MaxBytesPerSecond, 128<<10)
+
 	if c.RemoteAddr == nil {
 		c.RemoteAddr = remoteHost
 	}

@@ -50,7 +50,7 @@ type Conn struct {
 	authStart time.Duration   // when authentication began
 	gateway   *gatewayState   // nil unless kind is translated
 
-	refreshed atomic.Pointer[Identity]
+	refreshed atomic.Pointer[Identity] // the identity from the latest refresh, or nil
 
 	refreshes atomic.Int32 // refresh frames that are waiting or being handled
 
@@ -60,8 +60,8 @@ type Conn struct {
 	overdue     *delivery.Subscriber // the last subscription for which Subscribe timed out
 
 	// These fields never change. They are here to fill padding.
-	kind  connKind
-	stays bool // it is a Subscription without AsConn, so it is never sent to another node
+	kind        connKind
+	staysOnNode bool // it is a Subscription without AsConn, so it is never sent to another node
 
 	mu           sync.Mutex
 	serverTopics map[string]struct{} // subscribed by the server, so Authorize is skipped
@@ -108,7 +108,7 @@ func (c *Conn) Subprotocol() string { return c.sock.Subprotocol() }
 // Pass all topics in one call, because each call can take a round trip to another node.
 //
 // The permission ends with the connection. A client that reconnects resumes such a topic only if
-// OnConnect subscribes it again or Authorize allows it; otherwise the client is told that the
+// OnConnect subscribes it again or Authorize allows it; otherwise the client is notified that the
 // topic was denied.
 func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {
@@ -117,6 +117,7 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	if err := c.hub.cfg.checkTopics(topics); err != nil {
 		return fmt.Errorf("wsfanout: subscribe: %w", err)
 	}
+
 	opts := c.hub.cfg.optionsOfAll(topics)
 	var err error
 	var started []chan struct{}
@@ -124,6 +125,9 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	timeout := c.hub.cfg.timeouts.start
 	d.WithLock(func() {
 		err, started = c.subscribeLocked(topics, opts), d.StartingLocked(&c.out, topics)
+
+		// While an earlier call's subscription still lacks its leader, do not wait again. An
+		// OnConnect that subscribes one topic at a time would wait for each of them.
 		if d.AwaitedLocked(c.overdue) {
 			timeout = 0
 		}
@@ -131,6 +135,7 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	if err != nil {
 		return fmt.Errorf("wsfanout: subscribe: %w", err)
 	}
+
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if !waitForAll(limited, started) {
@@ -159,14 +164,17 @@ func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
 		if c.pendingAuth != nil && c.pendingAuth.connecting && c.pendingAuth.removed[t] {
 			continue
 		}
+
 		if err := c.hub.delivery.AttachForServerLocked(&c.out, t, opts[i].forDelivery()); err != nil {
 			return err
 		}
+
 		if s := c.out.Subs[t]; s != nil {
 			s.AuthorizedAt = c.hub.now()
 			if c.pendingAuth != nil && c.pendingAuth.connecting {
 				s.AuthorizedAt = c.pendingAuth.since
 			}
+
 			c.mu.Lock()
 			if c.serverTopics == nil {
 				c.serverTopics = map[string]struct{}{}
@@ -178,8 +186,8 @@ func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
 	return nil
 }
 
-// Unsubscribe ends subscriptions of the connection, however they began, and tells the client. The
-// client can subscribe again if Authorize allows it.
+// Unsubscribe ends subscriptions of the connection, however they began, and notifies the client.
+// The client can subscribe again if Authorize allows it.
 func (c *Conn) Unsubscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {
 		return ErrClosed
@@ -213,16 +221,19 @@ func (c *Conn) withPendingAuth(connecting bool, fn func()) {
 // for the topic. The removal dates from the time at, so it spares a subscription that was
 // authorized later.
 func (c *Conn) removeLocked(topic string, at time.Duration) {
-	if d := c.pendingAuth; d != nil && d.since <= at {
-		if d.removed == nil {
-			d.removed = map[string]bool{}
+	// A callback that began before the removal must not bring the topic back.
+	if pending := c.pendingAuth; pending != nil && pending.since <= at {
+		if pending.removed == nil {
+			pending.removed = map[string]bool{}
 		}
-		d.removed[topic] = true
+		pending.removed[topic] = true
 	}
+
 	s := c.out.Subs[topic]
 	if s != nil && s.AuthorizedAt > at {
 		return
 	}
+
 	c.mu.Lock()
 	delete(c.serverTopics, topic)
 	c.mu.Unlock()
@@ -250,6 +261,7 @@ func (c *Conn) sendDirect(data []byte) (wait func(context.Context) error, err er
 	if err := c.hub.checkDirect(data); err != nil {
 		return nil, err
 	}
+
 	f := sock.Text(frame.WithData(frame.Server{Type: frame.Direct}, data))
 	try := func() (held bool, err error) {
 		c.hub.delivery.WithLock(func() {
@@ -260,9 +272,11 @@ func (c *Conn) sendDirect(data []byte) (wait func(context.Context) error, err er
 		})
 		return held, err
 	}
+
 	if held, err := try(); !held {
 		return nil, err
 	}
+
 	return func(ctx context.Context) error {
 		for {
 			select {
@@ -310,7 +324,7 @@ func (c *Conn) send(f frame.Server) { c.sock.Send(sock.Text(frame.Marshal(f))) }
 // reconnectSpreadMillis keeps the clients that a node sends away from reconnecting all at once.
 const reconnectSpreadMillis = 500
 
-// sendAway closes the connection and asks its client to reconnect to another node.
+// sendAway closes the connection with a request that its client reconnect to another node.
 func (c *Conn) sendAway(code int, reason string) {
 	if c.kind != inProcess {
 		c.send(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(reconnectSpreadMillis)})
@@ -321,7 +335,7 @@ func (c *Conn) sendAway(code int, reason string) {
 // pausesWithNode reports whether the connection stays on a node that is not serving, where a broker
 // would still bring it messages but the revocation of its user would not arrive.
 func (c *Conn) pausesWithNode() bool {
-	return c.stays && c.identity.User != "" && c.hub.cfg.Broker != nil
+	return c.staysOnNode && c.identity.User != "" && c.hub.cfg.Broker != nil
 }
 
 func (c *Conn) maxTopics() int {
@@ -346,7 +360,8 @@ func (c *Conn) logFailure(msg string, err error) {
 
 // register adds the connection to the registry and sends its hello frame. It closes the connection
 // and returns false if the hub is not serving, the identity has been revoked, or the client has a
-// newer connection. An older connection of the client is closed, on any node (R20).
+// newer connection. An older connection of the client is closed, on any node, because only the one
+// with the higher number stays (R20).
 func (c *Conn) register() (refusal, bool) {
 	h := c.hub
 	var old *Conn
@@ -373,20 +388,26 @@ func (c *Conn) register() (refusal, bool) {
 			History:  frame.MaxHistory,
 		},
 	}))
+
 	h.delivery.WithLock(func() {
-		refused = (!c.stays && !h.admission.accepts()) || c.authStart < h.revoker.lostAt
+		// If the broker has lost revocations since authentication began, its result cannot be
+		// trusted.
+		refused = (!c.staysOnNode && !h.admission.accepts()) || c.authStart < h.revoker.lostAt
 		if refused {
 			return
 		}
+
 		revoked = h.revoker.revoked.matches(c.identity, c.authStart)
 		if revoked {
 			return
 		}
+
 		old, added = h.delivery.conns.addLocked(c)
 		if added && c.kind != inProcess {
 			c.sock.Send(hello) // the lock ensures that hello is the first frame
 		}
 	})
+
 	switch {
 	case revoked: // The revocation arrived after authentication began.
 		c.sock.Close(closeRevoked, "revoked")
@@ -398,6 +419,8 @@ func (c *Conn) register() (refusal, bool) {
 		c.sock.Close(closeReplaced, refusedReplaced.cause)
 		return refusedReplaced, false
 	}
+
+	// Close the client's older connection, here or on another node.
 	if old != nil {
 		old.sock.Close(closeReplaced, "replaced by a newer connection of this client")
 	}
@@ -408,6 +431,7 @@ func (c *Conn) register() (refusal, bool) {
 			b.Broadcast(busMessage{Takeover: t}.encode())
 		}
 	}
+
 	c.expireAt(c.identity.Expires)
 	return refusal{}, true
 }
@@ -417,6 +441,7 @@ func (c *Conn) register() (refusal, bool) {
 func (c *Conn) unregister() {
 	h := c.hub
 	c.expireAt(time.Time{})
+
 	h.delivery.WithLock(func() {
 		c.out.Unregistered = true
 		h.delivery.conns.removeLocked(c)
@@ -424,6 +449,7 @@ func (c *Conn) unregister() {
 			c.detachLocked(s, ByDisconnect)
 		}
 	})
+
 	c.notifyDisconnect()
 	c.waitForHooks(context.Background())
 }

@@ -10,7 +10,7 @@ import (
 // same ordered link, and its JSON is wire format. A control may combine several parts, and a hub
 // ignores those that it does not know.
 type control struct {
-	// Hello greets the receiver: it says that the sender runs a hub, and asks for an Ack with the
+	// Hello greets the receiver: it says that the sender runs a hub, and requests an Ack with the
 	// same number.
 	Hello uint64 `json:"hello,omitempty"`
 	// Ack responds to the Hello with this number.

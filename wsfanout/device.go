@@ -45,11 +45,11 @@ type deviceCursor struct {
 	stored []byte          // the value as last read or written, or nil if there was none
 	ended  map[string]bool // the connections in the record that load found closed
 
-	mu     sync.Mutex
-	acked  string        // the cursor to save
-	saved  string        // the cursor in the store
-	saving chan struct{} // closed when the goroutine has returned; nil while there is none
-	hurry  chan struct{} // closed by flush
+	mu       sync.Mutex
+	acked    string        // the cursor to save
+	saved    string        // the cursor in the store
+	saving   chan struct{} // closed when the goroutine has returned; nil while there is none
+	flushing chan struct{} // closed by flush
 }
 
 func newDeviceCursor(c *Conn, device, topic string) *deviceCursor {
@@ -64,7 +64,7 @@ func newDeviceCursor(c *Conn, device, topic string) *deviceCursor {
 		timeouts: &h.cfg.timeouts,
 		key:      fmt.Sprintf("wsfanout/cursor/%x", sum),
 		connID:   c.id,
-		hurry:    make(chan struct{}),
+		flushing: make(chan struct{}),
 	}
 }
 
@@ -77,6 +77,8 @@ func (d *deviceCursor) load(ctx context.Context) (deviceRecord, error) {
 	if err != nil {
 		d.log.Warn("stored cursor is invalid; the device starts at the topic's end", "key", d.key, "error", err)
 	}
+
+	// A connection counts as ended unless its node confirms in time that it is open.
 	ctx, cancel := context.WithTimeout(ctx, d.timeouts.exists)
 	defer cancel()
 	errs := make([]error, len(record.Clients))
@@ -85,6 +87,7 @@ func (d *deviceCursor) load(ctx context.Context) (deviceRecord, error) {
 		wg.Go(func() { errs[i] = d.commands.commandConn(ctx, &command{Op: opExists, Conn: c.Conn}) })
 	}
 	wg.Wait()
+
 	d.ended = map[string]bool{}
 	for i, c := range record.Clients {
 		d.ended[c.Conn] = errs[i] != nil
@@ -92,6 +95,7 @@ func (d *deviceCursor) load(ctx context.Context) (deviceRecord, error) {
 	return record, nil
 }
 
+// read sets d.stored to the value in the store.
 func (d *deviceCursor) read(ctx context.Context) error {
 	switch value, err := d.store.Get(ctx, d.key); {
 	case err == nil:
@@ -117,6 +121,7 @@ func (d *deviceCursor) update(ctx context.Context, change func(*deviceRecord)) e
 		record, _ := parseDeviceRecord(d.stored) // An invalid record is replaced.
 		change(&record)
 		value, _ := json.Marshal(record) // strings and numbers always encode
+
 		var done bool
 		var err error
 		if d.stored == nil {
@@ -130,6 +135,7 @@ func (d *deviceCursor) update(ctx context.Context, change func(*deviceRecord)) e
 			d.stored = value
 			return nil
 		}
+
 		if err := d.read(ctx); err != nil {
 			return err
 		}
@@ -146,6 +152,7 @@ func (d *deviceCursor) ack(at string) {
 		d.saving = done
 	}
 	d.mu.Unlock()
+
 	if start && !d.tasks.spawn(func(ctx context.Context) { defer close(done); d.save(ctx) }) {
 		close(done) // The hub has stopped.
 	}
@@ -163,16 +170,18 @@ func (d *deviceCursor) save(ctx context.Context) {
 			return
 		}
 		d.mu.Unlock()
-		last := isClosed(d.hurry)
+
+		ending := isClosed(d.flushing)
 		limited, cancel := context.WithTimeout(ctx, d.timeouts.callback)
 		err := callRecovering(d.log, "Cursors", func() error {
 			return d.update(limited, func(r *deviceRecord) {
-				if !last || r.has(d.connID) { // Otherwise its client has reconnected already.
+				if !ending || r.has(d.connID) { // Otherwise its client has reconnected already.
 					r.advance(d.connID, at, time.Now())
 				}
 			})
 		})
 		cancel()
+
 		pause := saveInterval
 		if err == nil {
 			failures = 0
@@ -186,12 +195,13 @@ func (d *deviceCursor) save(ctx context.Context) {
 			pause = backoff.Delay(failures, time.Second, 30*time.Second)
 			failures++
 		}
+
 		select {
 		case <-time.After(pause):
-		case <-d.hurry:
+		case <-d.flushing:
 		case <-ctx.Done():
 		}
-		giveUp = ctx.Err() != nil || (last && err != nil)
+		giveUp = ctx.Err() != nil || (ending && err != nil)
 	}
 }
 
@@ -201,12 +211,14 @@ func (d *deviceCursor) flush() {
 	if d == nil {
 		return
 	}
+
 	d.mu.Lock()
-	if !isClosed(d.hurry) {
-		close(d.hurry)
+	if !isClosed(d.flushing) {
+		close(d.flushing)
 	}
 	saving := d.saving
 	d.mu.Unlock()
+
 	if saving != nil {
 		select {
 		case <-saving:

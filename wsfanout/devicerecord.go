@@ -33,7 +33,7 @@ type deviceClient struct {
 	Passed int64  `json:"passed,omitempty"` // when another client first moved beyond it, or 0
 }
 
-// parseDeviceRecord returns an empty record for nil, and with an error.
+// parseDeviceRecord decodes a stored value. The record is empty if the value is nil or invalid.
 func parseDeviceRecord(value []byte) (r deviceRecord, err error) {
 	if value == nil {
 		return r, nil
@@ -41,6 +41,7 @@ func parseDeviceRecord(value []byte) (r deviceRecord, err error) {
 	if err := json.Unmarshal(value, &r); err != nil {
 		return deviceRecord{}, err
 	}
+
 	for _, c := range r.Clients {
 		if _, err := cursor.Parse(c.Cursor); err != nil {
 			return deviceRecord{}, err
@@ -63,6 +64,7 @@ func (c deviceClient) compare(other deviceClient) int {
 	if a.Pos.Epoch == b.Pos.Epoch {
 		return cmp.Or(cmp.Compare(a.Pos.Offset, b.Pos.Offset), byTime)
 	}
+
 	switch aLeft, bLeft := hasSeen(a, b.Pos.Epoch), hasSeen(b, a.Pos.Epoch); {
 	case aLeft == bLeft:
 		return byTime
@@ -115,7 +117,7 @@ func (r *deviceRecord) set(conn, at string, now time.Time) {
 	r.Clients = r.Clients[max(0, len(r.Clients)-maxDeviceClients):]
 }
 
-// claim is set for a new subscription, which takes the place of an ended one. A cursor that it
+// claim is like set for a new subscription, which takes the place of an ended one. A cursor that it
 // has taken from the record keeps its time, so that it does not seem to be ahead of the others.
 func (r *deviceRecord) claim(conn, at string, ended map[string]bool, now time.Time) {
 	reached := now.UnixMilli()
@@ -125,12 +127,14 @@ func (r *deviceRecord) claim(conn, at string, ended map[string]bool, now time.Ti
 			reached = min(reached, c.Saved)
 		}
 	}
+
 	r.replaceEnded(ended)
 	r.set(conn, at, now)
 	r.Clients[len(r.Clients)-1].Saved = reached
 }
 
-// advance is set for a connection that has received messages. It marks the clients that it passes.
+// advance is like set for a connection that has received messages. It marks the clients that it
+// passes.
 func (r *deviceRecord) advance(conn, at string, now time.Time) {
 	r.set(conn, at, now)
 	others := r.Clients[:len(r.Clients)-1]

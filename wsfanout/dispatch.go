@@ -9,14 +9,16 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// queueLimit is how many bytes of unanswered calls a client may send without delaying its pings
-// and refreshes. The hub takes twice as much, which leaves room for changes of subscriptions.
+// queueLimit is how many bytes of calls a client may send ahead of their responses without delaying
+// its pings and refreshes. The hub takes twice as much, which leaves room for changes of
+// subscriptions.
 func (c *Config) queueLimit() int { return int(max(256<<10, 2*min(c.MaxFrame, 1<<28))) }
 
 // enqueue queues a call and starts it if it may run. While the queue is full, it blocks, and with
 // it the reader.
 func (c *Conn) enqueue(ctx context.Context, next *call) {
 	c.waitForCalls(ctx, func(q *callQueue) bool { return q.size < 2*c.hub.cfg.queueLimit() })
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.calls == nil {
@@ -41,6 +43,7 @@ func (c *Conn) startCallsLocked() {
 			}
 		})
 	}
+
 	if len(q.running) == 0 {
 		c.calls = nil
 	}
@@ -87,6 +90,7 @@ func (c *Conn) waitForCalls(ctx context.Context, ready func(*callQueue) bool) {
 		}
 		changed := c.calls.nextChange()
 		c.mu.Unlock()
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -98,6 +102,7 @@ func (c *Conn) waitForCalls(ctx context.Context, ready func(*callQueue) bool) {
 func (c *Conn) settle() {
 	ctx, cancel := c.sock.Bind(context.Background())
 	defer cancel()
+
 	for ctx.Err() == nil {
 		c.mu.Lock()
 		if c.calls == nil {
@@ -106,6 +111,7 @@ func (c *Conn) settle() {
 		}
 		left, changed := c.calls.settleTime(), c.calls.nextChange()
 		c.mu.Unlock()
+
 		if left <= 0 {
 			return
 		}
@@ -117,12 +123,13 @@ func (c *Conn) settle() {
 	}
 }
 
-// reply queues a frame for a running call. Concurrent calls take turns and wait for room, because
-// their replies together could exceed maxPending.
+// reply queues a frame for a running call. Concurrent calls reply one at a time and wait for room,
+// because their replies together could exceed maxPending.
 func (c *Conn) reply(ctx context.Context, f *sock.Frame) {
 	c.mu.Lock()
 	q := c.calls
 	c.mu.Unlock()
+
 	q.replying.Lock()
 	defer q.replying.Unlock()
 	if c.sock.Pending() > maxPending/8 {

@@ -45,11 +45,13 @@ func (ch *connHandler) beginEventSource(w http.ResponseWriter, r *http.Request, 
 		http.Error(w, refusedNoToken.cause, http.StatusUnauthorized)
 		return nil
 	}
+
 	e := &eventSourceState{
 		topics: map[string]*follow.Topic{},
 		named:  slices.Compact(slices.Sorted(slices.Values(q["topic"]))),
 		opened: time.Now(),
 	}
+
 	header := r.Header.Get("Last-Event-ID")
 	var err error
 	e.unclaimed, err = cursor.ParseEventID(cmp.Or(header, q.Get("resume")))
@@ -58,6 +60,7 @@ func (ch *connHandler) beginEventSource(w http.ResponseWriter, r *http.Request, 
 		http.Error(w, refusedEventSource.cause+": "+refusedEventSource.remedy, http.StatusBadRequest)
 		return nil
 	}
+
 	for _, name := range e.named {
 		e.claim(name)
 	}
@@ -81,7 +84,8 @@ func (e *eventSourceState) claim(name string) *follow.Topic {
 	return e.topics[name]
 }
 
-// retryField tells the browser to wait between one and two times d before it reconnects.
+// retryField returns the field that makes the browser wait between one and two times d before it
+// reconnects.
 func retryField(d time.Duration) []byte {
 	return fmt.Appendf(nil, "retry: %d\n\n", (d + rand.N(d)).Milliseconds())
 }
@@ -102,6 +106,7 @@ func (e *eventSourceState) subscribe(match func(name string) bool) {
 			f.Topics[name] = t.Request(e.ref)
 		}
 	}
+
 	if e.sock.Put(frame.Marshal(f)) != nil {
 		e.sock.Close(closeTryLater, "cannot subscribe now")
 	}
@@ -114,10 +119,12 @@ func (e *eventSourceState) appendFrame(b, payload []byte) []byte {
 		e.sock.Close(closeInternal, "internal error")
 		return b
 	}
+
 	if !e.opened.IsZero() && time.Since(e.opened) > unclaimedAge {
 		e.unclaimed = cursor.EventID{}
 		e.opened = time.Time{}
 	}
+
 	t := e.topics[f.Topic]
 	switch f.Type {
 	case frame.Hello:
@@ -130,6 +137,7 @@ func (e *eventSourceState) appendFrame(b, payload []byte) []byte {
 			e.sock.Close(closeTryLater, "cannot be authorized now") // the browser retries
 			return b
 		}
+
 		delete(e.topics, f.Topic)
 		b = e.appendID(b)
 	case frame.Subscribed, frame.Message, frame.Skip, frame.Gap, frame.Fill, frame.Ephemeral:
@@ -141,6 +149,7 @@ func (e *eventSourceState) appendFrame(b, payload []byte) []byte {
 		} else if t == nil {
 			return b
 		}
+
 		switch verdict, _ := t.Take(&f); verdict {
 		case follow.Hole:
 			e.subscribe(func(name string) bool { return name == f.Topic })
@@ -155,6 +164,7 @@ func (e *eventSourceState) appendFrame(b, payload []byte) []byte {
 	return appendEvent(b, payload)
 }
 
+// appendID appends the field with the event ID, which holds the cursors of all topics.
 func (e *eventSourceState) appendID(b []byte) []byte {
 	id := cursor.EventID{Partial: e.unclaimed.Partial}
 	for _, name := range slices.Sorted(maps.Keys(e.topics)) {
@@ -163,6 +173,8 @@ func (e *eventSourceState) appendID(b []byte) []byte {
 				cursor.EventTopic{Name: name, Cursor: cur, ByServer: !slices.Contains(e.named, name)})
 		}
 	}
+
+	// Keep some unclaimed cursors too, because the server may still subscribe their topics.
 	for _, t := range e.unclaimed.Topics[:min(len(e.unclaimed.Topics), maxEventSourceTopics)] {
 		t.ByServer = false
 		id.Topics = append(id.Topics, t)

@@ -26,6 +26,8 @@ func (c *Conn) expireAt(t time.Time) {
 	}
 }
 
+// expire runs when the expiry time t has come, and again after maxLapse if the connection has
+// lapsed.
 func (c *Conn) expire(t time.Time) {
 	c.hub.delivery.WithLock(func() {
 		switch {

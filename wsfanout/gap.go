@@ -9,8 +9,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
-// ErrUnfilled is returned by FillGap if it cannot supply every missed message. The client
-// is told that the gap is unfilled, as for other errors, but the hub logs no warning.
+// ErrUnfilled is returned by FillGap if it cannot supply every missed message. The client is
+// notified that the gap is unfilled, as for other errors, but the hub logs no warning.
 var ErrUnfilled = delivery.ErrUnfilled
 
 // A Gap describes messages that a client has missed and the hubs no longer have. After, Since and
@@ -54,6 +54,7 @@ func adaptFill(log *slog.Logger, fill fillFunc) delivery.FillFunc {
 	if fill == nil {
 		return nil
 	}
+
 	return func(ctx context.Context, g delivery.Gap) ([]delivery.Message, error) {
 		c := g.Owner.(connOwner)
 		var messages []Message

@@ -32,6 +32,7 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 	if !ok {
 		return
 	}
+
 	ctx, unbind := ch.sock.Bind(r.Context())
 	defer unbind()
 	h.guard(ch.sock, func() {
@@ -41,9 +42,11 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 			ch.sock.Close(closeUnsupported, "the first message must be a request to connect")
 			return
 		}
+
 		if g.ext, ok = g.Session.(gateway.Extension[Identity]); ok {
 			ctx = g.ext.Context(ctx)
 		}
+
 		check := func(ctx context.Context) (Identity, error) { return h.cfg.authenticateToken(ctx, r, token) }
 		id, err := h.auth.authenticate(ctx, gatewayOverdue, deadline, check)
 		if err == nil && g.ext != nil {
@@ -55,10 +58,13 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 	})
 }
 
+// authenticateToken passes a gateway's token to Authenticate as a bearer token, or else to
+// AuthenticateFrame.
 func (c *Config) authenticateToken(ctx context.Context, r *http.Request, token string) (Identity, error) {
 	if c.Authenticate == nil {
 		return c.AuthenticateFrame(ctx, []byte(token))
 	}
+
 	r = r.Clone(ctx)
 	if token != "" {
 		r.Header.Set("Authorization", "Bearer "+token)
@@ -77,6 +83,7 @@ func (ch *connHandler) openGateway(ctx, values context.Context) {
 	if first == nil {
 		return
 	}
+
 	ch.open(ctx, values)
 	if c := ch.conn.Load(); c != nil {
 		ch.gateway.submit(ctx, c, first)
@@ -117,6 +124,7 @@ func (g gatewayConn) Send(ctx context.Context, f *sock.Frame) { g.c.reply(ctx, f
 func (g gatewayConn) Close(code int, reason string)           { g.c.sock.Close(code, reason) }
 func (g gatewayConn) Refreshes() bool                         { return g.c.hub.cfg.refreshes() }
 
+// codeOf returns the code that a client gets for an error, or "" for nil.
 func codeOf(err error) (code string) {
 	if err != nil {
 		code, _ = clientVisible(err)
@@ -136,9 +144,11 @@ func (g gatewayConn) Expire(topic string, at time.Time) {
 		if at.IsZero() || c.out.Subs[topic] == nil {
 			return
 		}
+
 		if state.expiries == nil {
 			state.expiries = map[string]*time.Timer{}
 		}
+
 		var timer *time.Timer
 		timer = time.AfterFunc(time.Until(at), func() {
 			c.hub.delivery.WithLock(func() {
@@ -151,6 +161,8 @@ func (g gatewayConn) Expire(topic string, at time.Time) {
 	})
 }
 
+// cancelExpiryLocked stops the timer that would end a subscription. It requires all of delivery
+// locked. The receiver may be nil.
 func (g *gatewayState) cancelExpiryLocked(topic string) {
 	if g != nil && g.expiries[topic] != nil {
 		g.expiries[topic].Stop()
@@ -169,6 +181,7 @@ func (g gatewayConn) Position(ctx context.Context, topic string) (frame.Position
 	if _, err := g.c.authorizeHistory(ctx, topic, nil); err != nil {
 		return frame.Position{}, codeOf(err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, g.c.hub.cfg.timeouts.query)
 	defer cancel()
 	end, err := g.c.hub.Position(ctx, topic)
@@ -184,7 +197,7 @@ func (g gatewayConn) History(ctx context.Context, f frame.Client) ([]gateway.Mes
 	return messages, page.Gap, codeOf(err)
 }
 
-// Presence discloses what the hub's own protocol would send to the client unasked.
+// Presence discloses only what the hub's own protocol would send to the client without a request.
 func (g gatewayConn) Presence(ctx context.Context, topic string, names bool) ([]string, int, string) {
 	code := frame.Forbidden
 	g.c.hub.delivery.WithLock(func() {
@@ -201,9 +214,12 @@ func (g gatewayConn) Presence(ctx context.Context, topic string, names bool) ([]
 	if code != "" {
 		return nil, 0, code
 	}
+
 	if g.c.gateway.perConn {
 		topic = presence.ConnsOf(topic)
 	}
+
+	// Count first, so that the names of a topic above MaxPresence are never fetched.
 	if n, err := g.c.hub.PresenceCount(ctx, topic); err != nil || !names || n > g.c.hub.cfg.MaxPresence {
 		return nil, n, codeOf(err)
 	}

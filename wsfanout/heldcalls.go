@@ -13,21 +13,24 @@ import (
 const heldPollInterval = tickInterval / 5
 
 // heldCalls orders the calls to members that have yet to respond to their first greeting. Each
-// caller posts its own command in its turn, so nothing is posted after its call has returned.
+// caller posts its own command when it is at the front of the queue, so nothing is posted after its
+// call has returned.
 type heldCalls struct {
 	mu     sync.Mutex
-	byNode map[string]*list.List // the turns of a node's calls, oldest first; never empty
+	byNode map[string]*list.List // a channel for each call to a node, oldest first; never empty
 }
 
 // join returns a channel that is closed once the earlier calls to a node have left. It returns nil
 // if there are none and the node is not awaited. Otherwise the caller must call leave once.
-func (h *heldCalls) join(node string, awaited bool) (turn <-chan struct{}, leave func()) {
+func (h *heldCalls) join(node string, awaited bool) (atFront <-chan struct{}, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	queue := h.byNode[node]
 	if queue == nil && !awaited {
 		return nil, nil
 	}
+
 	mine := make(chan struct{})
 	if queue == nil {
 		if h.byNode == nil {
@@ -37,31 +40,32 @@ func (h *heldCalls) join(node string, awaited bool) (turn <-chan struct{}, leave
 		h.byNode[node] = queue
 		close(mine)
 	}
+
 	place := queue.PushBack(mine)
 	return mine, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		hadTurn := queue.Front() == place
+		wasFirst := queue.Front() == place
 		queue.Remove(place)
 		if queue.Len() == 0 {
 			delete(h.byNode, node)
-		} else if hadTurn {
+		} else if wasFirst {
 			close(queue.Front().Value.(chan struct{}))
 		}
 	}
 }
 
-// inTurn calls post at once, or when a held call has its turn. If it does not call post, it returns
-// the cause of ctx or the reason why the node takes no commands.
-func (cm *commander) inTurn(ctx context.Context, to string, awaited bool, post func(held bool)) error {
-	turn, leave := cm.held.join(to, awaited)
-	if turn != nil {
+// postInOrder calls post at once, or when a held call is at the front of its queue. If it does not
+// call post, it returns the cause of ctx or the reason why the node takes no commands.
+func (cm *commander) postInOrder(ctx context.Context, to string, awaited bool, post func(held bool)) error {
+	atFront, leave := cm.held.join(to, awaited)
+	if atFront != nil {
 		defer leave()
-		if err := cm.waitForTurn(ctx, to, turn, awaited); err != nil {
+		if err := cm.waitToPost(ctx, to, atFront, awaited); err != nil {
 			return err
 		}
 	}
-	post(turn != nil)
+	post(atFront != nil)
 	return nil
 }
 
@@ -73,6 +77,7 @@ func (cm *commander) probe(ctx context.Context, to string) <-chan struct{} {
 	if !ok {
 		return nil
 	}
+
 	noHub := make(chan struct{})
 	go func() {
 		response, err := t.Request(ctx, to, serving.HandlersTopic, []byte(transportTopic))
@@ -83,35 +88,38 @@ func (cm *commander) probe(ctx context.Context, to string) <-chan struct{} {
 	return noHub
 }
 
-// waitForTurn returns nil once a held call has its turn and the node takes commands. Only the call
-// that has its turn polls, because hubState takes the protocol lock.
-func (cm *commander) waitForTurn(ctx context.Context, to string, turn <-chan struct{}, awaited bool) error {
+// waitToPost returns nil once a held call is at the front of its queue and the node takes commands.
+// Only the call at the front polls, because hubState takes the protocol lock.
+func (cm *commander) waitToPost(ctx context.Context, to string, atFront <-chan struct{}, awaited bool) error {
 	var noHub <-chan struct{}
 	if awaited {
 		noHub = cm.probe(ctx, to)
 	}
+
 	// A member that cannot report that it runs no hub must not make a short call fail.
-	var patience, poll <-chan time.Time
+	var halfTime, poll <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok && awaited {
-		patience = time.After(time.Until(deadline) / 2)
+		halfTime = time.After(time.Until(deadline) / 2)
 	}
+
 	for {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-noHub:
 			return errNoHub
-		case <-patience:
+		case <-halfTime:
 			if err := cm.hubState(to); err == errAwaited {
 				return errNoHub
 			} else if err != nil {
 				return err
 			}
 			continue
-		case <-turn:
-			turn = nil
+		case <-atFront:
+			atFront = nil
 		case <-poll:
 		}
+
 		if err := cm.hubState(to); err != errAwaited {
 			return err
 		}

@@ -68,7 +68,10 @@ func (h *Hub) History(ctx context.Context, topic string, opts *HistoryOptions) (
 	if opts != nil {
 		o = *opts
 	}
+
 	page, _, err := h.readHistory(ctx, topic, o)
+
+	// The caller owns the result, so it must not share memory with the retained records.
 	for i := range page.Messages {
 		m := &page.Messages[i]
 		m.ID, m.Data = strings.Clone(m.ID), bytes.Clone(m.Data)
@@ -106,7 +109,7 @@ type historyReader struct {
 	clients []home.ClientID
 }
 
-// unknownPosition is in no log, so only the topic's leader can answer a subscription from it.
+// unknownPosition is in no log, so only the topic's leader can respond to a subscription from it.
 var unknownPosition = relay.Oldest
 
 // attach subscribes from a cursor and waits for the answer. The subscription lasts until close.
@@ -127,6 +130,7 @@ func (r *historyReader) attachWith(ctx context.Context, from cursor.Cursor, w wi
 	id := home.ClientID(readerBit | pr.readers.lastID.Add(1))
 	pr.readers.answers.Store(id, answer)
 	r.clients = append(r.clients, id)
+
 	pr.input(func() {
 		if bd, ok := pr.node.(*brokerDriver); ok {
 			bd.AttachWindow(pr.now(), id, r.topic, from, w)
@@ -134,6 +138,7 @@ func (r *historyReader) attachWith(ctx context.Context, from cursor.Cursor, w wi
 			inMesh(id)
 		}
 	})
+
 	select {
 	case a := <-answer:
 		return a, nil
@@ -144,6 +149,7 @@ func (r *historyReader) attachWith(ctx context.Context, from cursor.Cursor, w wi
 	}
 }
 
+// close ends the reader's subscriptions.
 func (r *historyReader) close() {
 	for _, id := range r.clients {
 		r.proto.input(func() { r.proto.node.Detach(r.proto.now(), id, r.topic) })
@@ -157,19 +163,22 @@ func (r *historyReader) position(ctx context.Context) (cursor.Position, error) {
 	if err := r.proto.cfg.checkTopic(r.topic); err != nil {
 		return cursor.Position{}, err
 	}
-	if err := r.proto.awaitReady(ctx); err != nil {
+	if err := r.proto.requireReady(ctx); err != nil {
 		return cursor.Position{}, err
 	}
+
 	a, err := r.attach(ctx, cursor.Cursor{}, wire.Window{})
 	if err != nil {
 		return cursor.Position{}, err
 	}
+
 	// The first answer may come from this node's ring. The leader gives the second, and starts it
 	// at the last record of the epoch that the cursor claims to have seen.
 	seen := []cursor.Position{{Epoch: a.Start.Epoch, Offset: math.MaxUint64}}
 	if a, err = r.attachCurrent(ctx, cursor.Cursor{Pos: unknownPosition, Seen: seen}); err != nil {
 		return cursor.Position{}, err
 	}
+
 	if n := len(a.Records); n > 0 {
 		return a.Records[n-1].Position, nil
 	}
@@ -185,6 +194,7 @@ func parseBound(field string, p Position) (cursor.Position, error) {
 	return cursor.Position{Epoch: epoch, Offset: p.Offset}, nil
 }
 
+// history returns the page that o selects, and the envelope of each of its messages.
 func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page HistoryPage, envelopes []delivery.Envelope, err error) {
 	if o.Limit < 0 {
 		return page, nil, fmt.Errorf("the Limit is %d: give a positive number, or 0 for all messages", o.Limit)
@@ -198,13 +208,15 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 		return page, nil, err
 	}
 	from = cmp.Or(from, unknownPosition)
+
 	end, err := r.position(ctx)
 	if err != nil {
 		return page, nil, err
 	}
+
 	w := wire.Window{Limit: min(o.Limit, math.MaxInt32), Newest: o.Newest && o.Limit > 0}
 	if !before.IsZero() {
-		// This window is empty: the answer only tells whether the log has the position.
+		// This window is empty: the answer only shows whether the log has the position.
 		a, err := r.attach(ctx, cursor.Cursor{Pos: before}, wire.Window{Before: 1})
 		if err != nil {
 			return page, nil, err
@@ -213,6 +225,7 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 		}
 		w.Before = max(before.Offset, 1)
 	}
+
 	start := from
 	if limit := uint64(w.Limit); r.proto.mesh == nil && w.Newest && from == unknownPosition && before.IsZero() && end.Offset > limit {
 		// A broker's log rarely has several epochs, and this node may have cached enough of its end.
@@ -222,6 +235,7 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 	if err != nil {
 		return page, nil, err
 	}
+
 	page.Gap = a.Kind == home.Gapped && from != unknownPosition
 	page.Next = Position{Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
 	first, last := w.Select(a.Records)
@@ -235,6 +249,8 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 		envelopes = append(envelopes, e)
 		page.Messages = append(page.Messages, Message{ID: rec.ID, Topic: r.topic, Position: page.Next, Data: e.Data})
 	}
+
+	// More is set only if Limit, and not Before, has left out newer messages.
 	newer := last < len(a.Records) || page.Next.Offset < end.Offset
 	page.More = newer && last > 0 && w.Limit > 0 && !w.Newest && page.Next.Offset+1 != w.Before
 	return page, envelopes, nil

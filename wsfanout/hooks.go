@@ -58,11 +58,12 @@ func (c *Conn) notifyDisconnect() {
 	}
 }
 
-// notify queues a hook without blocking, so it may be called with delivery.exec held.
+// notify queues a hook without blocking, so it may be called with all of delivery locked.
 func (c *Conn) notify(name string, call func(context.Context)) {
 	if c.kind == inProcess {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.hooks == nil {
@@ -72,6 +73,7 @@ func (c *Conn) notify(name string, call func(context.Context)) {
 	c.hooks.pending = append(c.hooks.pending, hook{name, call})
 }
 
+// runHooks is the goroutine that runs the queued hooks. It returns when none is left.
 func (c *Conn) runHooks() {
 	for {
 		c.mu.Lock()
@@ -85,6 +87,7 @@ func (c *Conn) runHooks() {
 			return
 		}
 		c.mu.Unlock()
+
 		for _, h := range batch {
 			c.runHook(h)
 		}

@@ -46,6 +46,7 @@ func New(cfg Config) (*Hub, error) {
 		return nil, err
 	}
 	cfg.setDefaults()
+
 	h := &Hub{clock: newClock(), cfg: cfg, log: cfg.Logger}
 	h.pool = sock.NewPool(sock.Config{
 		MaxPending:   maxPending,
@@ -55,6 +56,7 @@ func New(cfg Config) (*Hub, error) {
 		PingInterval: cfg.PingInterval,
 		Ping:         sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),
 	})
+
 	pr := &h.proto
 	h.delivery = newLocalConns(delivery.New(pr, delivery.Config{
 		Logger:         h.log,
@@ -65,6 +67,7 @@ func New(cfg Config) (*Hub, error) {
 		Fill:           adaptFill(h.log, h.cfg.fillFunc()),
 		NoStartMarkers: cfg.OnGap != nil,
 	}))
+
 	h.proto = protocol{
 		clock:    h.clock,
 		cfg:      &h.cfg,
@@ -75,6 +78,7 @@ func New(cfg Config) (*Hub, error) {
 	}
 	pr.connect(&h.revoker.revoked)
 	pr.peers.bus = h.newBus()
+
 	h.admission = admission{mu: &pr.mu, started: make(chan struct{})}
 	h.auth = authGate{limit: cfg.MaxAuthCalls, stopping: make(chan struct{})}
 	h.publisher = publisher{

@@ -30,7 +30,9 @@ func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
 		c.enqueue(ctx, next)
 		return
 	}
+
 	next.size += 16*cap(f.Names) + 48*(len(f.Topics)+len(f.Last)) // what decoding has allocated
+
 	switch f.Type {
 	case frame.Ping:
 		c.send(frame.Server{Type: frame.Pong, Ref: f.Ref})
@@ -43,16 +45,17 @@ func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
 	case frame.Request, frame.History:
 		next.ref = f.Ref
 	}
+
 	c.submit(ctx, next, f.Type, size, func(ctx context.Context) { c.runFrame(ctx, f) })
 }
 
-// submit queues next, so that it calls run in the lane and under the limits of a frame with the
+// submit queues next, so that it calls run in the order and under the limits of a frame with the
 // given type and size.
 func (c *Conn) submit(ctx context.Context, next *call, typ string, size int, run func(context.Context)) {
 	switch typ {
 	case frame.Refresh:
 		c.refreshes.Add(1)
-		next.lane = laneRefresh
+		next.order = orderRefresh
 		next.run = func(ctx context.Context) {
 			defer c.endRefresh()
 			if c.applyRateLimits(ctx, size, true) {
@@ -63,11 +66,12 @@ func (c *Conn) submit(ctx context.Context, next *call, typ string, size int, run
 		return
 	case frame.Request, frame.History:
 		if c.hub.cfg.MaxRequests > 1 {
-			next.lane = laneConcurrent
+			next.order = orderConcurrent
 		}
 	case frame.Publish:
 		next.publish = true
 	}
+
 	next.run = func(ctx context.Context) {
 		switch {
 		case !c.applyRateLimits(ctx, size, false):
@@ -104,6 +108,7 @@ func (f *clientFrame) decode(b []byte, text, allowBinary bool) (code int, reason
 	default:
 		err = json.Unmarshal(b, &f.Client)
 	}
+
 	if err != nil || !isObject(b) {
 		return closePolicy, "a frame is not a JSON object of this protocol"
 	}
@@ -117,6 +122,7 @@ func (f *clientFrame) data() ([]byte, error) {
 	return frame.Data(f.Data, f.Text, f.Base64)
 }
 
+// runFrame handles a frame that has waited in the call queue.
 func (c *Conn) runFrame(ctx context.Context, f *clientFrame) {
 	switch f.Type {
 	case frame.Subscribe:
@@ -153,6 +159,7 @@ func (c *Conn) applyRateLimits(ctx context.Context, size int, urgent bool) bool 
 		frames, volume = min(frames, c.frameRate.cost(1)), min(volume, c.byteRate.cost(size))
 	}
 	c.mu.Unlock()
+
 	switch {
 	case frames == 0 && volume == 0:
 	case c.kind != version1:
@@ -174,6 +181,7 @@ func (c *Conn) waitForDrain(ctx context.Context) {
 	if !c.sock.Full() {
 		return
 	}
+
 	drained := make(chan struct{})
 	c.sock.WhenDrained(func() { close(drained) })
 	select {
@@ -213,8 +221,10 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 			all = append(all, wantedTopic{topic: t, at: at})
 		}
 	}
+
 	for attached := false; !attached; {
 		refreshed := c.refreshed.Load()
+
 		for i := range all {
 			w := &all[i]
 			w.err = c.authorize(ctx, c.Identity(), w.topic)
@@ -223,6 +233,7 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 			}
 		}
 		c.findRecentStarts(ctx, all, f.Last)
+
 		c.hub.delivery.WithLock(func() {
 			attached = refreshed == c.refreshed.Load()
 			if attached {
@@ -234,6 +245,7 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 	}
 }
 
+// attachOrDenyLocked subscribes the connection to an authorized topic, or sends a denied frame.
 func (c *Conn) attachOrDenyLocked(w *wantedTopic, ref uint64) {
 	// The server may have subscribed the connection while Authorize ran.
 	if w.err != nil && (c.out.Subs[w.topic] == nil || !c.subscribedByServer(w.topic) || errors.Is(w.err, errNoHistory)) {
@@ -302,9 +314,11 @@ func PublishID(ctx context.Context) string {
 	return id
 }
 
+// onPublish handles a publish frame. It responds only if the frame has a ref.
 func (c *Conn) onPublish(ctx context.Context, f *clientFrame) {
 	done := frame.Server{Type: frame.Done, Topic: f.Topic, Ref: f.Ref}
 	data, err := f.data()
+
 	switch {
 	case c.sock.Closing():
 		return
@@ -327,14 +341,17 @@ func (c *Conn) onPublish(ctx context.Context, f *clientFrame) {
 			done.Code, done.Error = c.reportFailure("OnMessage failed", err)
 		}
 	}
+
 	if f.Ref != 0 {
 		c.send(done)
 	}
 }
 
+// onRequest handles a request frame. It responds only if the frame has a ref.
 func (c *Conn) onRequest(ctx context.Context, f *clientFrame) {
 	done := frame.Server{Type: frame.Done, Ref: f.Ref}
 	data, err := f.data()
+
 	switch {
 	case c.sock.Closing():
 		return
@@ -356,6 +373,7 @@ func (c *Conn) onRequest(ctx context.Context, f *clientFrame) {
 			err = fmt.Errorf("%w: the reply to %q has %d bytes, at most %d",
 				ErrTooLarge, f.Method, len(reply), c.hub.cfg.MaxMessage)
 		}
+
 		if err != nil && ctx.Err() != nil && !c.sock.Closing() {
 			done.Code = frame.Canceled
 			done.Error = frame.Canceled
@@ -366,6 +384,7 @@ func (c *Conn) onRequest(ctx context.Context, f *clientFrame) {
 			return
 		}
 	}
+
 	if f.Ref != 0 {
 		c.send(done)
 	}

@@ -21,6 +21,7 @@ func (h *Hub) Inspect() inspect.Part {
 	local := inspector{h.clock, h.delivery}
 	topics := topicInspector{h.Position, h.History, h.Home}
 	const reason = "disconnected by an operator"
+
 	return inspect.Part{
 		Owner: h,
 		Stats: func() any { return h.Stats() },
@@ -103,6 +104,7 @@ func (in inspector) busiest(score func(topicRow) float64) func(context.Context, 
 				return strings.Compare(a.Topic, b.Topic)
 			},
 		}
+
 		d, now := in.delivery, in.now()
 		visit := func(name string, t *delivery.Topic) {
 			if t != nil && strings.Contains(name, r.Find) {
@@ -119,6 +121,7 @@ func (in inspector) busiest(score func(topicRow) float64) func(context.Context, 
 				}
 			})
 		}
+
 		for _, t := range top.Values() {
 			page.Add(r.Limit, t.Topic, t)
 		}
@@ -141,6 +144,7 @@ func (in inspector) users(_ context.Context, r inspect.Request) (page inspect.Pa
 			top.Add(userRow{user, len(conns)})
 		}
 	})
+
 	for _, u := range top.Values() {
 		page.Add(r.Limit, prefix+u.User, u)
 	}
@@ -176,6 +180,7 @@ func (in inspector) subscribers(_ context.Context, r inspect.Request) (inspect.P
 			subs = slices.Clone(t.Subs)
 		}
 	})
+
 	conns := make([]*Conn, len(subs))
 	for i, s := range subs {
 		conns[i] = s.Owner().(connOwner).Conn
@@ -191,12 +196,14 @@ func (in inspector) pageOf(conns []*Conn, r inspect.Request, topic string) inspe
 			top.Add(c)
 		}
 	}
+
 	page := inspect.Page{Total: len(conns)}
 	for _, c := range top.Values() {
 		row := connRow{ID: c.id, User: c.identity.User, InProcess: c.kind == inProcess, QueuedBytes: c.sock.Pending()}
 		if !row.InProcess {
 			row.Since = in.start.Add(c.authStart)
 		}
+
 		topics := inspect.Top[string]{N: maxShownTopics, Compare: strings.Compare}
 		in.delivery.WithLock(func() {
 			for name := range c.out.Subs {
@@ -207,6 +214,7 @@ func (in inspector) pageOf(conns []*Conn, r inspect.Request, topic string) inspe
 				row.State = c.out.Subs[topic].State()
 			}
 		})
+
 		row.Topics = topics.Values()
 		page.Add(r.Limit, c.id, row)
 	}
@@ -245,6 +253,7 @@ func (in topicInspector) messages(ctx context.Context, r inspect.Request) (page 
 		}
 		opts.Before = Position{Epoch: epoch, Offset: uint64(before)}
 	}
+
 	history, err := in.historyOf(ctx, r.Of, &opts)
 	for _, m := range slices.Backward(history.Messages) {
 		row := messageRow{ID: m.ID, Offset: m.Position.Offset, Bytes: len(m.Data), Binary: !utf8.Valid(m.Data)}

@@ -23,7 +23,8 @@ const (
 	// postTimeout is how long a frame that the transport refuses is retried.
 	postTimeout = time.Minute
 	// maxPeerBacklog is how many bytes of records may wait for a peer. Above it the engine stops
-	// sending records to the peer, which subscribes again when it has caught up (R17).
+	// sending records to the peer. When the peer has caught up, it subscribes again, as any edge
+	// does that has missed records (R17).
 	maxPeerBacklog    = 16 << 20
 	senderIdleTimeout = 5 * time.Second
 	// maxPayload is the size above which a V2 frame is sent in pieces.
@@ -48,8 +49,9 @@ type linkEnv struct {
 
 // A link is the queue of everything that this hub sends to a peer. A single sender goroutine passes
 // it to the transport, which keeps its order. The sender starts on demand and exits when it is
-// idle. Messages are encoded as they are queued. Older records for a backfill (R22) have a second
-// queue and sender, the bulk lane, so that they do not delay live traffic.
+// idle. Messages are encoded as they are queued. The older records that a new leader or replica
+// fetches (the backfill of R22) have a second queue and sender, for the transport's bulk lane, so
+// that they do not delay live traffic.
 type link struct {
 	wake chan struct{}
 
@@ -96,8 +98,11 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 	if !p.reachable() {
 		return false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// The unfinished frame holds earlier messages, so the revocations go behind it.
 	n := len(p.items)
 	p.queueRevocations()
 	if len(p.items) > n {
@@ -106,6 +111,7 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 		p.endFrame()
 		p.items = append(p.items, revocations...)
 	}
+
 	for _, m := range messages {
 		if p.admit(m) && p.encoder.Append(m) {
 			p.endFrame()
@@ -115,6 +121,7 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 		p.endFrame()
 		p.items = append(p.items, linkItem{control: c})
 	}
+
 	if !p.sending && len(p.items)+p.encoder.Len() > 0 {
 		if p.running {
 			// This cannot block: the sender took the previous signal before it cleared sending.
@@ -124,6 +131,7 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 		}
 		p.sending = p.running
 	}
+
 	fellBehind = !p.behind && p.queued+p.posting > p.env.maxBacklog
 	p.behind = p.behind || fellBehind
 	return fellBehind
@@ -138,6 +146,7 @@ func (l *link) endFrame() {
 		}
 		return
 	}
+
 	for at := 0; at < len(b); at += wire.FrameSize {
 		piece := binary.AppendUvarint(binary.AppendUvarint([]byte{kindPiece}, uint64(len(b))), uint64(at))
 		piece = append(piece, b[at:min(len(b), at+wire.FrameSize)]...)
@@ -156,6 +165,7 @@ func (l *link) assemble(piece []byte) ([]byte, error) {
 	if n <= 0 || m <= 0 {
 		return nil, wire.ErrFrame
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if at == 0 {
@@ -165,10 +175,12 @@ func (l *link) assemble(piece []byte) ([]byte, error) {
 		l.pieces = nil
 		return nil, nil
 	}
+
 	l.pieces = append(l.pieces, piece[n+m:]...)
 	if uint64(len(l.pieces)) < size {
 		return nil, nil
 	}
+
 	whole := l.pieces
 	l.pieces = nil
 	return whole, nil
@@ -202,6 +214,7 @@ func (l *link) discard() {
 	l.ephemeral.discard()
 }
 
+// busy reports whether something is queued or being posted.
 func (l *link) busy() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -213,11 +226,13 @@ func (l *link) busy() bool {
 func (p *peer) send(ctx context.Context) {
 	idle := time.NewTicker(senderIdleTimeout)
 	defer idle.Stop()
+
 	var spare []linkItem
 	for used := true; ; {
 		if used {
 			spare = p.postQueued(ctx, spare)
 		}
+
 		select {
 		case <-p.wake:
 			used = true
@@ -247,12 +262,14 @@ func (p *peer) postQueued(ctx context.Context, spare []linkItem) []linkItem {
 		runtime.Gosched()
 		p.mu.Lock()
 		p.posting = 0
+
 		if p.behind && p.queued < p.env.maxBacklog/4 {
 			p.behind = false
 			p.mu.Unlock()
 			p.env.onCaughtUp(p)
 			continue
 		}
+
 		p.endFrame()
 		items := p.items
 		if len(items) == 0 {
@@ -263,6 +280,7 @@ func (p *peer) postQueued(ctx context.Context, spare []linkItem) []linkItem {
 		p.items = spare
 		p.queued, p.posting = 0, p.queued
 		p.mu.Unlock()
+
 		for _, it := range items {
 			if it.control != nil {
 				it.frame = it.control.encode()
@@ -274,6 +292,7 @@ func (p *peer) postQueued(ctx context.Context, spare []linkItem) []linkItem {
 				p.ephemeral.posted.Store(it.end)
 			}
 		}
+
 		clear(items)
 		spare = items[:0]
 	}
@@ -306,6 +325,7 @@ func (p *peer) pushBulk(messages []wire.Message) {
 	if !p.reachable() {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e := wire.Encoder{Version: p.encoder.Version, Prefix: protocolPrefix}
@@ -314,6 +334,7 @@ func (p *peer) pushBulk(messages []wire.Message) {
 			p.bulk = append(p.bulk, e.Frame())
 		}
 	}
+
 	if !p.bulkRunning {
 		p.bulkRunning = p.env.tasks.spawnLocked(p.sendBulk)
 	}
@@ -332,6 +353,7 @@ func (p *peer) sendBulk(ctx context.Context) {
 			return
 		}
 		p.mu.Unlock()
+
 		for _, b := range frames {
 			if err := env.transport.PostBulk(ctx, p.id, transportTopic, b); err != nil && ctx.Err() == nil {
 				env.log.Debug("older records not sent", "peer", p.id, "error", err)
@@ -350,6 +372,8 @@ func (p *peer) queueRevocations() {
 	if p.sentRevocations == r.number.Load() {
 		return
 	}
+
+	// The times of revocations count from the latest Ack; see revocation.After.
 	from := p.ackSentAt
 	if from == 0 {
 		from = p.env.now()
@@ -359,6 +383,7 @@ func (p *peer) queueRevocations() {
 		for i > 0 && list[i-1].number > p.sentRevocations {
 			i--
 		}
+
 		for _, v := range list[i:] {
 			// A peer that started well after a revocation has no connection that is older than it.
 			if v.at+peerStartMargin > p.firstSeen {
@@ -369,6 +394,7 @@ func (p *peer) queueRevocations() {
 		}
 		return out
 	}
+
 	r.mu.Lock()
 	// Removals have a field of their own, because older hubs would close the user's connections.
 	c := &control{Revoked: unsent(r.closes), Removed: unsent(r.removals)}

@@ -54,20 +54,21 @@ func (c *Conn) initDelivery() {
 	}
 }
 
-// detachLocked ends a subscription without telling the client.
+// detachLocked ends a subscription without notifying the client.
 func (c *Conn) detachLocked(s *delivery.Subscriber, why UnsubscribeReason) {
 	c.hub.delivery.DetachLocked(s)
 	c.gateway.cancelExpiryLocked(s.Topic())
 	c.notifyUnsubscribe(s.Topic(), why)
 }
 
-// denyLocked ends a subscription and tells the client.
+// denyLocked ends a subscription and notifies the client.
 func (c *Conn) denyLocked(s *delivery.Subscriber, why UnsubscribeReason, code, text string) {
 	c.detachLocked(s, why)
 	if c.kind == inProcess { // It has no other topic.
 		c.sock.Close(closeRevoked, text)
 		return
 	}
+
 	// A client that waits for the response to its request ignores anything else.
 	c.deny(s.Topic(), s.PendingRef(), code, text)
 }

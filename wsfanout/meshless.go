@@ -47,6 +47,7 @@ func (h *Hub) startBus(ctx context.Context) bool {
 		}
 		return true
 	}
+
 	h.proto.tasks.spawn(func(ctx context.Context) { b.Run(ctx, h.proto.peers.self, h.cfg.timeouts.broker) })
 	select {
 	case <-b.Ready():
@@ -61,6 +62,7 @@ var errNoBridge = health.Warning(
 	errors.New("wsfanout: this hub shares no revocations or presence with the hubs on its broker that have no Transport"),
 	"set Config.Bridge on every hub that has a Transport")
 
+// detectUnlinked watches the broker for hubs without a Transport, and warns if there are any.
 func (h *Hub) detectUnlinked(ctx context.Context) {
 	h.unlinked.Run(ctx, busBroker{h.cfg.Broker}, h.cfg.timeouts.broker, func() {
 		h.log.Warn("revocations are being missed; set Config.Bridge", "error", errNoBridge)

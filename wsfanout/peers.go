@@ -33,7 +33,7 @@ const (
 //	stopped   It has stopped without a handover, or sent an unreadable frame. This is final too.
 //
 // Independently of that, a peer can be absent from the transport's members for a while (see
-// absence), and its link can be interrupted (see resync.go).
+// absence), and its link can be interrupted (see peer_resync.go).
 type peers struct {
 	linkEnv
 	life     *lifecycle.Life
@@ -113,8 +113,10 @@ func (ps *peers) otherHubs() (current, older, awaited []string) {
 	if !ps.started {
 		return nil, nil, nil
 	}
+
 	onBus := ps.busOnly(ps.viewLocked().Alive)
 	current = slices.Clone(onBus)
+
 	for _, id := range ps.lastAlive {
 		if id == ps.self || slices.Contains(onBus, id) {
 			continue
@@ -132,9 +134,10 @@ func (ps *peers) otherHubs() (current, older, awaited []string) {
 	return current, older, awaited
 }
 
-// allNumberPublishes reports whether all other hubs are known to read the sequence numbers that keep
-// publishes in order. Those of the first release do not.
-func (ps *peers) allNumberPublishes() bool {
+// allReadSequenceNumbers reports whether all other hubs are known to read the sequence numbers that
+// keep publishes in order. Hubs that have only wire.V1, such as the earlier build of release 0.1.0,
+// do not.
+func (ps *peers) allReadSequenceNumbers() bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.transport != nil && !ps.settled {
@@ -151,12 +154,14 @@ func (ps *peers) allNumberPublishes() bool {
 // to do so, and then stays settled.
 //
 // As side effects, viewLocked records the peers that have left or rejoined the transport's members,
-// and greets all peers when the view settles to tell them that this hub has finished joining.
+// and greets all peers when the view settles, so that they learn that this hub has finished
+// joining.
 func (ps *peers) viewLocked() home.View {
 	t := ps.transport
 	if t == nil {
 		return home.View{Settled: true, Alive: []string{ps.self}, Fate: func(string) home.Fate { return home.Alive }}
 	}
+
 	alive := t.Alive()
 	// The transport has stopped before this hub, which says nothing about the other members.
 	if alive == nil {
@@ -164,10 +169,12 @@ func (ps *peers) viewLocked() home.View {
 	}
 	ps.trackAbsencesLocked(ps.lastAlive, alive)
 	ps.lastAlive = alive
+
 	v := home.View{Settled: alive != nil, Alive: []string{ps.self}, Fate: ps.fateLocked}
 	if t, ok := t.(serving.Zoner); ok {
 		v.Zone = t.Zone
 	}
+
 	for _, id := range alive {
 		if id == ps.self {
 			continue
@@ -180,6 +187,7 @@ func (ps *peers) viewLocked() home.View {
 			v.Settled = false // It may still respond.
 		}
 	}
+
 	if v.Settled && !ps.settled {
 		ps.settled, ps.settledAt = true, ps.now()
 		for _, id := range v.Alive {
@@ -208,6 +216,7 @@ func (ps *peers) fateLocked(id string) home.Fate {
 		}
 		return home.ParseFate(ps.transport.Fate(id))
 	}
+
 	if p := ps.byID[id]; p != nil {
 		switch {
 		case p.left:
@@ -257,13 +266,14 @@ func (ps *peers) aloneLocked() bool {
 	return true
 }
 
-// announceStop tells the peers that this hub has stopped, with or without a complete handover.
+// announceStop notifies the peers that this hub has stopped, with or without a complete handover.
 // After a graceful stop it first waits up to a second for the links to empty, so that the
 // announcement is the last frame that the peers receive.
 func (ps *peers) announceStop(graceful bool) {
 	if ps.transport == nil {
 		return
 	}
+
 	frame := (&control{Left: graceful, Stopped: !graceful}).encode()
 	ps.mu.Lock()
 	var peers []*peer
@@ -275,6 +285,7 @@ func (ps *peers) announceStop(graceful bool) {
 		}
 	}
 	ps.mu.Unlock()
+
 	deadline := time.Now().Add(time.Second)
 	for graceful && time.Now().Before(deadline) {
 		ps.mu.Lock()
@@ -288,6 +299,7 @@ func (ps *peers) announceStop(graceful bool) {
 		}
 		<-time.After(5 * time.Millisecond)
 	}
+
 	for _, p := range peers {
 		// If this fails, the peer learns of the stop from the membership.
 		_ = ps.transport.TryPost(p.id, transportTopic, frame)
@@ -306,6 +318,7 @@ func (ps *peers) greetMembers() (updateView bool) {
 	if t == nil {
 		return false
 	}
+
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	now := ps.now()
@@ -314,6 +327,7 @@ func (ps *peers) greetMembers() (updateView bool) {
 		if id == ps.self || p.left || p.stopped {
 			continue
 		}
+
 		updateView = updateView || p.interrupted
 		if p.runsHub {
 			if (p.ackReceivedAt == 0 && now-p.helloSentAt >= helloRetryInterval) || now-p.helloSentAt >= helloRefreshInterval {
@@ -321,6 +335,7 @@ func (ps *peers) greetMembers() (updateView bool) {
 			}
 			continue
 		}
+
 		if p.helloSentAt == -helloRetryInterval || (now-p.firstSeen < ps.timeouts.hello && now-p.helloSentAt >= helloRetryInterval) {
 			ps.greetLocked(p)
 		}
@@ -345,6 +360,7 @@ func (ps *peers) trackAbsencesLocked(before, alive []string) {
 		case p.absence == nil && slices.Contains(before, id):
 			p.absence = &absence{members: len(before)}
 		}
+
 		if p.absence != nil && 2*len(alive) <= p.absence.members {
 			p.absence.cutOff = true
 		}
@@ -357,6 +373,7 @@ func (ps *peers) endAbsenceLocked(p *peer) {
 	if p.absence == nil {
 		return
 	}
+
 	if _, ok := ps.transport.(lossReporter); !ok {
 		p.mayHaveLost = true
 	}

@@ -92,6 +92,7 @@ func (c *Config) optionsOf(topic string) TopicOptions {
 	if c.Topic == nil {
 		return TopicOptions{}
 	}
+
 	o := c.Topic(topic)
 	if err := o.validate(); err != nil {
 		if !c.loggedBadTopic.Swap(true) {

@@ -29,10 +29,12 @@ func (h *Hub) PresenceCount(ctx context.Context, topic string) (int, error) {
 func (h *Hub) queryPresence(ctx context.Context, topic string, countOnly bool) (presence.Users, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, h.cfg.timeouts.query, errNoLeader)
 	defer cancel()
+
 	users, err := h.delivery.QueryPresence(ctx, topic, countOnly)
 	if h.closed() {
 		return presence.Users{}, ErrClosed
 	}
+
 	if b := h.proto.peers.bus; b != nil && errors.Is(err, errNoLeader) {
 		if cause := b.Err(); cause != nil {
 			err = fmt.Errorf("wsfanout: presence: the broker is failing; retry when it is back: %w", cause)

@@ -20,14 +20,7 @@ import (
 // peers' links, acknowledgements to the waiting publishes, and records to delivery.
 //
 // Each input is one critical section, which includes taking its outputs, so every queue receives
-// them in the engine's order. The lock order is:
-//
-//  1. delivery.exec
-//  2. the exec of each delivery shard
-//  3. the protocol lock, mu
-//  4. the locks of queues, links and sockets
-//
-// Nothing blocks and no application code runs under any of them.
+// them in the engine's order. hub_design.go has the lock order.
 type protocol struct {
 	clock
 	cfg        *Config
@@ -62,7 +55,9 @@ func (pr *protocol) connect(revoked *revocationLog) {
 		s.epochs = map[home.Term]string{}
 		s.peers = map[string]*peer{}
 	}
+
 	pr.tasks.mu = &pr.mu
+
 	pr.reauth = reauthorizer{
 		clock:    pr.clock,
 		cfg:      pr.cfg,
@@ -72,6 +67,7 @@ func (pr *protocol) connect(revoked *revocationLog) {
 		peers:    &pr.peers,
 		delivery: pr.delivery,
 	}
+
 	pr.peers = peers{
 		linkEnv: linkEnv{
 			clock:          pr.clock,
@@ -106,6 +102,7 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 		NodeBytes:  int(min(pr.cfg.MaxMemory, math.MaxInt)),
 		Format:     func(id string) wire.Version { return pr.peers.peerLocked(id).version() },
 	}
+
 	if t := pr.cfg.Transport; t == nil && pr.cfg.Broker != nil {
 		cfg.ID = "hub-" + rand.Text()[:12]
 	} else if t == nil {
@@ -126,11 +123,13 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 			case <-poll.C:
 			}
 		}
+
 		cfg.ID = t.ID()
 		if a := serving.Of(t); a != nil {
 			cfg.Sole = a.Sole
 		}
 	}
+
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.peers.self = cfg.ID
@@ -151,6 +150,7 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 			pr.mu[i].engine = node.Shard(i)
 		}
 	}
+
 	if pr.cfg.Node == "" {
 		pr.cfg.Node = pr.peers.self
 	}
@@ -165,6 +165,7 @@ func (pr *protocol) waitUntilReady(ctx context.Context) error {
 		return nil
 	default:
 	}
+
 	defer pr.life.WarnIfNotRun(pr.log, "hub")()
 	select {
 	case <-pr.ready:
@@ -176,20 +177,22 @@ func (pr *protocol) waitUntilReady(ctx context.Context) error {
 	}
 }
 
-// awaitReady is like waitUntilReady, but also fails if the hub has stopped or ctx has ended
+// requireReady is like waitUntilReady, but also fails if the hub has stopped or ctx has ended
 // although the engine exists. Its errors need no further prefix.
-func (pr *protocol) awaitReady(ctx context.Context) error {
+func (pr *protocol) requireReady(ctx context.Context) error {
 	if isClosed(pr.life.Done()) {
 		return ErrClosed
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	select {
 	case <-pr.ready:
 		return nil
 	default:
 	}
+
 	defer pr.life.WarnIfNotRun(pr.log, "hub")()
 	select {
 	case <-pr.ready:
@@ -211,7 +214,8 @@ func (pr *protocol) input(fn func()) {
 }
 
 // inputLocked is input for the holder of the protocol lock, which must call delivery.Flush after
-// unlocking. It tells the engine of a pause of the process before it runs fn (R23).
+// unlocking. It reports a pause of the process to the engine before it runs fn, because a leader
+// that was paused must confirm that it still leads (R23).
 func (pr *protocol) inputLocked(fn func()) {
 	if pr.tasks.ctx != nil {
 		now := pr.now()
@@ -221,7 +225,9 @@ func (pr *protocol) inputLocked(fn func()) {
 			pr.reauth.pausedLocked()
 		}
 	}
+
 	fn()
+
 	out := pr.node.Take()
 	for _, f := range out.Frames {
 		if p := pr.peers.peerLocked(f.To); f.Bulk {
@@ -271,7 +277,7 @@ func (pr *protocol) updatePresenceView() {
 	})
 }
 
-// reportBacklogLocked tells the engine whether the link to a peer keeps up.
+// reportBacklogLocked reports to the engine whether the link to a peer keeps up.
 func (pr *protocol) reportBacklogLocked(p *peer) {
 	p.mu.Lock()
 	behind := p.behind
@@ -282,13 +288,15 @@ func (pr *protocol) reportBacklogLocked(p *peer) {
 	}
 }
 
-// resyncLocked repeats the protocol's requests and the presence reports for a peer (R24).
+// resyncLocked repeats the protocol's requests and the presence reports for a peer, as is due after
+// a link has lost frames (R24).
 func (pr *protocol) resyncLocked(id string) {
 	pr.node.Resync(pr.now(), id)
 	pr.delivery.ResyncPresence(id)
 }
 
-// beginDrain tells the peers that this node is draining, and starts the handover of its partitions.
+// beginDrain notifies the peers that this node is draining, and starts the handover of its
+// partitions.
 func (pr *protocol) beginDrain() {
 	pr.input(func() {
 		pr.peers.broadcastLocked(&control{Drain: true})

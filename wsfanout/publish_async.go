@@ -61,6 +61,7 @@ func (h *Hub) PublishAsync(ctx context.Context, topic string, data []byte, opts 
 	if err != nil {
 		return nil, err
 	}
+
 	p := &PendingPublish{waiter: waiter{done: make(chan struct{})}}
 	p.waiter.remaining.Store(1)
 	p.call = publishCall{waiter: &p.waiter, weight: max(len(m.Data), minWeight)}
@@ -84,6 +85,8 @@ func (h *Hub) PublishBatch(ctx context.Context, batch []Publication) ([]PublishR
 			return nil, fmt.Errorf("message %d of the batch: %w", i, err)
 		}
 	}
+
+	// The extra count keeps the waiter from finishing before all messages are submitted.
 	w := &waiter{done: make(chan struct{})}
 	w.remaining.Store(int64(len(batch)) + 1)
 	calls := make([]publishCall, len(batch))
@@ -100,9 +103,11 @@ func (h *Hub) PublishBatch(ctx context.Context, batch []Publication) ([]PublishR
 		}
 	}
 	w.finish()
+
 	if !w.wait(ctx) {
 		h.publisher.abandon(calls, context.Cause(ctx))
 	}
+
 	results := make([]PublishResult, len(batch))
 	var first error
 	for i := range calls {

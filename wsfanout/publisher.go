@@ -46,6 +46,7 @@ type waiter struct {
 	done chan struct{}
 }
 
+// finish counts the end of one call, and signals done after the last.
 func (w *waiter) finish() {
 	switch {
 	case w.remaining.Add(-1) > 0:
@@ -62,6 +63,8 @@ func (w *waiter) wait(ctx context.Context) bool {
 		<-w.done
 		return true
 	}
+
+	// Prefer a result that is ready to a context that has ended.
 	select {
 	case <-w.done:
 		return true
@@ -120,6 +123,7 @@ func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byt
 		return nil, fmt.Errorf("wsfanout: publish: ID %q is not UTF-8 of at most %d bytes, or begins with NUL",
 			o.ID, maxIDLen)
 	}
+
 	e := delivery.Envelope{ExceptUsers: o.ExceptUsers, ExceptConns: o.ExceptConns, ConflateKey: o.ConflateKey, Data: data}
 	raw := e.Encode(generatedIDLen)
 	if b := pb.cfg.Broker; len(raw) > pb.cfg.MaxMessage+64<<10 || (b != nil && len(raw) > b.MaxData()-brokerHeader+1) {
@@ -134,6 +138,7 @@ const generatedIDLen = 26
 func appendID(b []byte) []byte {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 	b = slices.Grow(b, generatedIDLen)
+
 	var bits uint64
 	for i := range generatedIDLen {
 		if i%12 == 0 {
@@ -148,7 +153,7 @@ func appendID(b []byte) []byte {
 // submit hands a message to the engine, after waiting for room in the topic's queue and the shard's
 // window. If it returns nil, c.waiter is certain to be notified.
 func (pb *publisher) submit(ctx context.Context, m home.Publish, c *publishCall) error {
-	if err := pb.proto.awaitReady(ctx); err != nil {
+	if err := pb.proto.requireReady(ctx); err != nil {
 		return err
 	}
 	pb.delivery.ThrottlePublisher(ctx, m.Topic)
@@ -179,6 +184,7 @@ func (pb *publisher) trySubmit(s *shard, m home.Publish, c *publishCall) (window
 	now := pb.proto.now()
 	pb.proto.lockShard(s, now)
 	defer pb.proto.unlockShard(s)
+
 	if pb.proto.ended {
 		return nil, ErrClosed
 	}
@@ -188,6 +194,7 @@ func (pb *publisher) trySubmit(s *shard, m home.Publish, c *publishCall) (window
 		}
 		return s.windowOpen, nil
 	}
+
 	if c.handle, err = s.engine.Publish(now, m); err != nil {
 		return nil, fmt.Errorf("wsfanout: publish: %w", err)
 	}

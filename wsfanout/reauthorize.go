@@ -24,13 +24,13 @@ const (
 //	awaiting  The peers' Acks are outstanding. A peer sends its revocations before its Ack, so
 //	          they have been applied when that arrives. The state ends with the last Ack, or
 //	          after peerResponseTimeout.
-//	checking  If askApp is set, Reauthorize and Authorize are called for each held connection,
+//	checking  If consultApp is set, Reauthorize and Authorize are called for each held connection,
 //	          and it is released or closed. Otherwise all are released at once.
 //
-// The application is not asked if every awaited peer reports a pause of its own, because then the
-// peer was the absent one. A new round may begin in any state, and only the latest round releases
-// connections. A held connection keeps its positions, like a slow one, and so loses nothing that is
-// still retained.
+// The application is not consulted if every awaited peer reports a pause of its own, because then
+// the peer was the absent one. A new round may begin in any state, and only the latest round
+// releases connections. A held connection keeps its positions, like a slow one, and so loses
+// nothing that is still retained.
 //
 // Nodes that stayed in the majority keep delivering. A returning peer sends its revocations before
 // any message, so they need no further check.
@@ -45,10 +45,10 @@ type reauthorizer struct {
 	mu *protocolLock // the protocol lock, which guards the fields below
 	// awaited maps each peer that has yet to respond to the number of the greeting that it must
 	// acknowledge. It is nil unless the state is awaiting.
-	awaited map[string]uint64
-	since   time.Duration // when awaited became non-nil
-	round   uint64        // counts the pauses and returns that have required a reauthorization
-	askApp  bool          // this node was the absent one, so the application must be asked
+	awaited    map[string]uint64
+	since      time.Duration // when awaited became non-nil
+	round      uint64        // counts the pauses and returns that have required a reauthorization
+	consultApp bool          // this node was the absent one, so the application must be consulted
 }
 
 // beginLocked begins a new round. It holds all connections, greets the peers and awaits their Acks.
@@ -68,6 +68,7 @@ func (r *reauthorizer) beginLocked(peers ...*peer) {
 // revocations that they sent during the pause may still be in flight.
 func (r *reauthorizer) pausedLocked() {
 	r.awaitJournalLocked()
+
 	var peers []*peer
 	for _, p := range r.peers.byID {
 		if p.runsHub && !p.left && !p.stopped && slices.Contains(r.peers.lastAlive, p.id) && p.id != r.peers.self {
@@ -76,7 +77,7 @@ func (r *reauthorizer) pausedLocked() {
 	}
 	if len(peers) > 0 {
 		r.beginLocked(peers...)
-		r.askApp = true
+		r.consultApp = true
 	}
 }
 
@@ -93,12 +94,12 @@ func (r *reauthorizer) awaitJournalLocked() {
 	}
 }
 
-// journalReadLocked handles a read of the journal like an Ack. The application is asked only if
+// journalReadLocked handles a read of the journal like an Ack. The application is consulted only if
 // revocations were lost.
 func (r *reauthorizer) journalReadLocked(check uint64, lost bool) {
 	if lost {
 		r.awaitJournalLocked()
-		r.askApp = true
+		r.consultApp = true
 	}
 	r.receiveAckLocked(journalKey, check, true)
 }
@@ -111,6 +112,7 @@ func (r *reauthorizer) servingLocked() {
 	}
 }
 
+// holdLocked suspends delivery to all connections. It runs as a step, with all of delivery locked.
 func (r *reauthorizer) holdLocked() {
 	for c := range r.delivery.conns.all {
 		c.out.Held = true
@@ -121,7 +123,7 @@ func (r *reauthorizer) holdLocked() {
 // count, because the peer may have sent further revocations after it.
 func (r *reauthorizer) receiveAckLocked(id string, hello uint64, stalled bool) {
 	if n, ok := r.awaited[id]; ok && hello >= n {
-		r.askApp = r.askApp || !stalled
+		r.consultApp = r.consultApp || !stalled
 		delete(r.awaited, id)
 		if len(r.awaited) == 0 {
 			r.endWaitLocked()
@@ -130,7 +132,7 @@ func (r *reauthorizer) receiveAckLocked(id string, hello uint64, stalled bool) {
 }
 
 // checkTimeout stops waiting for peers that have not responded within peerResponseTimeout. The
-// application is then asked, since their revocations are unknown.
+// application is then consulted, since their revocations are unknown.
 func (r *reauthorizer) checkTimeout() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -138,17 +140,20 @@ func (r *reauthorizer) checkTimeout() {
 		return
 	}
 	if _, ok := r.awaited[journalKey]; !ok {
-		r.askApp = true
+		r.consultApp = true
 		r.endWaitLocked()
 	}
 }
 
+// endWaitLocked ends the state awaiting, and starts a goroutine that checks or releases the
+// connections.
 func (r *reauthorizer) endWaitLocked() {
 	r.awaited = nil
 	round := r.round
-	ask := r.askApp
+	consultApp := r.consultApp
+
 	r.tasks.spawnLocked(func(ctx context.Context) {
-		if !ask {
+		if !consultApp {
 			r.delivery.WithLock(func() {
 				for c := range r.delivery.conns.all {
 					r.releaseLocked(c, round)
@@ -156,11 +161,13 @@ func (r *reauthorizer) endWaitLocked() {
 			})
 			return
 		}
+
 		r.reauthorize(ctx, round)
+
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.round == round {
-			r.askApp = false
+			r.consultApp = false
 		}
 	})
 }
@@ -179,9 +186,11 @@ func (r *reauthorizer) reauthorize(ctx context.Context, round uint64) {
 	if len(held) == 0 {
 		return
 	}
+
 	if r.cfg.Reauthorize != nil || r.cfg.Authorize != nil {
 		r.log.Info("node was unreachable; authorizing its connections again", "sockets", len(held))
 	}
+
 	next := make(chan *Conn)
 	var wg sync.WaitGroup
 	for range min(maxConcurrentReauths, cmp.Or(r.cfg.MaxAuthCalls, maxConcurrentReauths), len(held)) {
@@ -191,6 +200,7 @@ func (r *reauthorizer) reauthorize(ctx context.Context, round uint64) {
 			}
 		})
 	}
+
 	for _, c := range held {
 		r.mu.Lock()
 		superseded := r.round != round
@@ -204,14 +214,18 @@ func (r *reauthorizer) reauthorize(ctx context.Context, round uint64) {
 	wg.Wait()
 }
 
+// reauthorizeConn checks the identity and the topics of a held connection, and releases or closes
+// it.
 func (r *reauthorizer) reauthorizeConn(ctx context.Context, c *Conn) {
 	ctx, unbind := c.sock.Bind(ctx)
 	defer unbind()
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.timeouts.callback)
 	defer cancel()
+
 	r.mu.Lock()
 	round := r.round
 	r.mu.Unlock()
+
 	if r.cfg.Reauthorize != nil {
 		switch r.retry(ctx, c, "Reauthorize", func() error { return r.cfg.Reauthorize(ctx, c.Identity()) }) {
 		case authDenied:
@@ -221,6 +235,7 @@ func (r *reauthorizer) reauthorizeConn(ctx context.Context, c *Conn) {
 			return
 		}
 	}
+
 	var topics []string
 	r.delivery.WithLock(func() { topics = slices.Sorted(maps.Keys(c.out.Subs)) })
 	for _, t := range topics {
@@ -233,6 +248,7 @@ func (r *reauthorizer) reauthorizeConn(ctx context.Context, c *Conn) {
 			return
 		}
 	}
+
 	r.delivery.WithLock(func() { r.releaseLocked(c, round) })
 }
 
@@ -248,13 +264,13 @@ func (r *reauthorizer) releaseLocked(c *Conn, round uint64) {
 	}
 }
 
-// An authResult is the outcome of asking the application about a connection.
+// An authResult is the application's decision about a connection.
 type authResult uint8
 
 const (
 	authAllowed authResult = iota
 	authDenied
-	authConnClosed // the connection was closed before there was an answer
+	authConnClosed // the connection was closed before there was a decision
 )
 
 // retry calls check, which runs the named callback, until it returns nil or ErrForbidden. It closes
@@ -271,6 +287,7 @@ func (r *reauthorizer) retry(ctx context.Context, c *Conn, callback string, chec
 			c.sock.Close(closeInternal, "internal error")
 			return authConnClosed
 		}
+
 		select {
 		case <-ctx.Done():
 			if c.sock.Closing() {

@@ -16,6 +16,7 @@ func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte,
 	if len(payload) == 0 {
 		return nil, delivery.ErrEnvelope
 	}
+
 	switch payload[0] {
 	case kindPiece:
 		whole, err := h.proto.peers.peer(from).assemble(payload[1:])
@@ -60,25 +61,30 @@ func (pr *protocol) receiveControl(from string, c *control) {
 		p.setVersion(wire.Version(min(max(c.Wire, 1), int(pr.peers.wire))))
 	}
 	p.takesCommands = p.takesCommands || c.Conns
+
 	pr.inputLocked(func() {
 		if c.Resync && !p.interrupted {
 			pr.peers.resyncLocked(p)
 		}
 		pr.peers.resumeLocked(p)
 	})
+
 	if c.Ack != 0 {
 		p.ackReceivedAt = pr.now()
 		pr.reauth.receiveAckLocked(from, c.Ack, c.Stalled)
 	}
+
 	if c.Hello != 0 {
 		// Unsent revocations must precede the new Ack, because their times count from the previous
 		// one.
 		p.push(nil, nil)
 		p.push(nil, pr.peers.respondLocked(p, c.Hello))
 	}
+
 	changed = p.applyStatusLocked(c) || changed
 	pr.mu.Unlock()
 	pr.delivery.Flush()
+
 	if changed {
 		pr.updateView()
 	}
@@ -91,12 +97,14 @@ func (pr *protocol) receiveFrame(from string, b []byte) error {
 	d := decoders.Get().(*wire.Decoder)
 	defer decoders.Put(d)
 	defer d.Reset()
+
 	messages, err := d.Decode(b)
 	if err != nil {
 		// Resynchronizing would only repeat a frame that this version cannot read.
 		pr.ignorePeer(pr.peers.peer(from), err)
 		return err
 	}
+
 	pr.receiveMessages(from, messages)
 	pr.delivery.ThrottlePeer()
 	return nil
@@ -121,6 +129,7 @@ func (pr *protocol) receiveMessages(from string, messages []wire.Message) {
 	if pr.mesh != nil {
 		pr.mesh.GroupByShard(messages)
 	}
+
 	now := pr.now()
 	for len(messages) > 0 {
 		n := pr.receiveInShard(now, from, messages)
@@ -141,6 +150,7 @@ func (pr *protocol) receiveInShard(now time.Duration, from string, messages []wi
 	if mesh == nil {
 		return 0
 	}
+
 	s := &pr.mu[mesh.Index()]
 	pr.lockShard(s, now)
 	if p := pr.peers.peerOf(s, from); p.runsHub && !p.stopped && !p.interrupted && !p.mayHaveLost && p.absence == nil {
@@ -159,6 +169,7 @@ func (pr *protocol) receiveInNode(from string, messages []wire.Message) int {
 	for n < len(messages) && (pr.mesh == nil || pr.mesh.ShardFor(messages[n]) == nil) {
 		n++
 	}
+
 	if pr.peers.markHub(from) {
 		pr.updateView()
 	}

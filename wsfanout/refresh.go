@@ -20,6 +20,7 @@ func millisUntil(t time.Time) int64 {
 	return max(1, time.Until(t).Milliseconds())
 }
 
+// onRefresh handles a refresh frame and responds to it.
 func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Ref: f.Ref}
 	if !c.hub.cfg.refreshes() {
@@ -42,6 +43,7 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 		ctx, cancel = context.WithTimeout(ctx, max(time.Until(old.Expires), c.hub.cfg.timeouts.callback))
 		defer cancel()
 	}
+
 	id, err := c.checkToken(ctx, old, token)
 	switch {
 	case err != nil:
@@ -70,10 +72,12 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 				c.forbidLocked(denied...)
 			}
 		})
+
 		if len(topics) == 0 {
 			c.expireAt(id.Expires)
 			return nil
 		}
+
 		for _, t := range topics {
 			checked[t] = true
 			if err := c.authorize(ctx, id, t); errors.Is(err, ErrForbidden) {

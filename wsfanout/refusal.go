@@ -93,6 +93,7 @@ func (l *refusalLimiter) allow(cause string, now time.Duration) (suppressed int,
 		l.next = map[string]time.Duration{}
 		l.suppressed = map[string]int{}
 	}
+
 	if now < l.next[cause] {
 		l.suppressed[cause]++
 		return 0, false
@@ -120,6 +121,7 @@ func (ch *connHandler) retryLater(w http.ResponseWriter, why refusal, attrs ...a
 		retryEventSource(w, why)
 		return
 	}
+
 	// The jitter keeps refused clients from returning all at once.
 	w.Header().Set("Retry-After", strconv.Itoa(minRetryAfter+rand.IntN(minRetryAfter)))
 	http.Error(w, why.cause, http.StatusServiceUnavailable)

@@ -19,9 +19,9 @@ type connRegistry struct {
 // user cannot replace the connection of another. The key is wire format; see takeover.
 func clientKey(user, client string) string { return strconv.Quote(user) + client }
 
-// addLocked registers a connection, unless its client has one with a higher number (R20). Equal
-// numbers come from two pages that share an ID, and the later one wins.
-// It returns the client's older connection, if any, which the caller must close.
+// addLocked registers a connection, unless its client has one with a higher number, which stays
+// (R20). Equal numbers come from two pages that share an ID, and the later one wins. It returns the
+// client's older connection, if any, which the caller must close.
 func (r *connRegistry) addLocked(c *Conn) (older *Conn, added bool) {
 	if c.clientKey != "" {
 		if v, ok := r.byClient.Load(c.clientKey); ok {
@@ -32,6 +32,7 @@ func (r *connRegistry) addLocked(c *Conn) (older *Conn, added bool) {
 		}
 		r.byClient.Store(c.clientKey, c)
 	}
+
 	r.all[c] = struct{}{}
 	r.byID[c.id] = c
 	if r.byUser[c.identity.User] == nil {

@@ -25,8 +25,8 @@ func nodeTag(id string) string {
 	return base32.StdEncoding.EncodeToString(sum[:5])
 }
 
-// newConnID returns an unguessable connection ID. Its prefix tells any node where the connection
-// is.
+// newConnID returns an unguessable connection ID. From its prefix, any node can find the node that
+// holds the connection.
 func (h *Hub) newConnID() string { return nodeTag(h.proto.peers.self) + rand.Text() }
 
 // A commandMessage is the JSON payload of connsTopic: a request if Command is set, and otherwise
@@ -63,6 +63,7 @@ type pendingCalls struct {
 	pending map[uint64]chan error
 }
 
+// begin registers a call, and returns its ID and the channel for its result.
 func (c *pendingCalls) begin() (id uint64, response <-chan error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,6 +75,7 @@ func (c *pendingCalls) begin() (id uint64, response <-chan error) {
 	return c.last, c.pending[c.last]
 }
 
+// end passes a result to a call and forgets the call. It does nothing if the call has ended.
 func (c *pendingCalls) end(id uint64, err error) {
 	c.mu.Lock()
 	response := c.pending[id]
@@ -119,6 +121,7 @@ func (cm *commander) hubState(id string) error {
 func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 	defer cancel()
+
 	current, older, awaited := cm.proto.peers.otherHubs()
 	all := slices.Concat(current, awaited)
 	errs := make([]error, len(all))
@@ -130,10 +133,12 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 			}
 		})
 	}
+
 	err := cm.executeAndWait(ctx, cmd)
 	if cmd.Op == opUnsubscribe {
 		err = errors.Join(err, cm.revoker.record(ctx, cmd.removal()))
 	}
+
 	wg.Wait()
 	for _, id := range older {
 		errs = append(errs, callError(id, errOlderHub))
@@ -149,12 +154,14 @@ func (cm *commander) commandConn(ctx context.Context, cmd *command) error {
 	if err := cm.proto.waitUntilReady(ctx); err != nil {
 		return fmt.Errorf("wsfanout: %s: %w", cmd.Op, err)
 	}
+
 	owns := func(id string) bool { return onNode(cmd.Conn, id) }
 	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 	defer cancel()
 	if owns(cm.proto.peers.self) {
 		return cm.executeAndWait(ctx, cmd)
 	}
+
 	current, _, awaited := cm.proto.peers.otherHubs()
 	all := slices.Concat(current, awaited)
 	i := slices.IndexFunc(all, owns)
@@ -204,13 +211,16 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited 
 		}
 		posted = cm.post(ctx, to, b) == nil
 	}
-	// A command gets one attempt in its turn, because the transport may never accept it.
-	if err := cm.inTurn(ctx, to, awaited, try); err != nil {
+
+	// A command gets only one attempt at the front of the queue, because the transport may never
+	// accept it. Further attempts follow below, where they delay no other call.
+	if err := cm.postInOrder(ctx, to, awaited, try); err != nil {
 		if cmd.Conn != "" && (err == errNoHub || err == errOlderHub) {
 			return ErrNoConn
 		}
 		return callError(to, err)
 	}
+
 	poll := time.NewTicker(tickInterval)
 	defer poll.Stop()
 	for {
@@ -248,6 +258,7 @@ func (cm *commander) receiveCall(ctx context.Context, from string, payload []byt
 	if err := json.Unmarshal(payload, &c); err != nil {
 		return nil, err
 	}
+
 	if c.Command == nil {
 		var err error
 		if c.Error != "" {
@@ -256,6 +267,7 @@ func (cm *commander) receiveCall(ctx context.Context, from string, payload []byt
 		cm.calls.end(c.ID, err)
 		return nil, nil
 	}
+
 	wait, err := cm.execute(c.Command)
 	// Posting may block, and so must not hold up the responses that this handler receives.
 	cm.proto.tasks.spawn(func(ctx context.Context) {
@@ -264,6 +276,7 @@ func (cm *commander) receiveCall(ctx context.Context, from string, payload []byt
 		if wait != nil {
 			err = wait(ctx)
 		}
+
 		response := commandMessage{ID: c.ID}
 		if err != nil {
 			response.Error = err.Error()

@@ -48,6 +48,7 @@ func withBearer(r *http.Request) (*http.Request, []byte) {
 			}
 		}
 	}
+
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
 		return r, []byte(token)
 	}
@@ -60,6 +61,7 @@ func (h *Hub) allowsOrigin(r *http.Request, origin string) bool {
 	if err != nil {
 		return false
 	}
+
 	return origin == "" || strings.EqualFold(u.Host, r.Host) || slices.ContainsFunc(h.cfg.Origins, func(pattern string) bool {
 		target := u.Host
 		if strings.Contains(pattern, "://") {
@@ -111,13 +113,14 @@ func (ch *connHandler) servePreflight(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// serveProbe tells a browser the status that its WebSocket handshake would get.
+// serveProbe responds to a browser with the status that its WebSocket handshake would get.
 func (ch *connHandler) serveProbe(w http.ResponseWriter, r *http.Request, q url.Values) {
 	h := ch.hub
 	// A browser sends no Origin with a GET to its own origin, but does with a WebSocket.
 	if !ch.checkOrigin(w, r, q.Get("origin")) {
 		return
 	}
+
 	switch {
 	case !h.admission.accepts():
 		ch.retryLater(w, refusedNotServing)

@@ -13,15 +13,18 @@ func (p *peer) interrupt() {
 	p.discard()
 }
 
-// resumeLocked repairs a link that was interrupted or may have lost frames, and asks the peer to do
-// the same (R24). It must run as an input of the protocol, before the peer's next frame is handled.
+// resumeLocked repairs a link that was interrupted or may have lost frames, and requests that the
+// peer do the same. Both then repeat what the frames may have carried (R24). It must run as an
+// input of the protocol, before the peer's next frame is handled.
 func (ps *peers) resumeLocked(p *peer) {
 	if (!p.interrupted && !p.mayHaveLost) || p.left || p.stopped {
 		return
 	}
+
 	ps.log.Warn("messages between two hubs may have been lost; resynchronizing", "peer", p.id)
 	p.interrupted = false
 	p.mayHaveLost = false
+
 	// The peer may have missed the response from which revocation times are counted. Both hubs
 	// count from this one, whose number is too low to end a pending reauthorization.
 	c := ps.respondLocked(p, 1)
@@ -30,6 +33,7 @@ func (ps *peers) resumeLocked(p *peer) {
 	p.endFrame()
 	p.items = append(p.items, linkItem{control: c})
 	p.mu.Unlock()
+
 	ps.resyncLocked(p)
 }
 

@@ -56,11 +56,13 @@ func (r *revocationLog) add(v *revocation, now time.Duration) bool {
 		r.ids = map[string]bool{}
 		r.byUser = map[string][]*revocation{}
 	}
+
 	list := &r.removals
 	if len(v.Topics) == 0 {
 		list = &r.closes
 		r.byUser[v.User] = append(r.byUser[v.User], v)
 	}
+
 	for len(*list) > 0 && (len(*list) >= maxRevocations || now-(*list)[0].at > revocationTTL) {
 		old := (*list)[0]
 		*list = (*list)[1:]
@@ -72,6 +74,7 @@ func (r *revocationLog) add(v *revocation, now time.Duration) bool {
 			}
 		}
 	}
+
 	v.number = r.number.Add(1)
 	*list = append(*list, v)
 	r.ids[v.ID] = true
@@ -105,6 +108,7 @@ func (r *revocationLog) removedSince(user string, number uint64, at time.Duratio
 	return topics
 }
 
+// matches reports whether v applies to an identity whose authentication began at the given time.
 func (v *revocation) matches(id Identity, at time.Duration) bool {
 	return v.User == id.User && (v.Session == "" || v.Session == id.Session) && at <= v.at
 }
@@ -123,6 +127,7 @@ func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 	if h.closed() {
 		return ErrClosed
 	}
+
 	v := revocation{ID: rand.Text(), User: user, Session: session}
 	h.revoker.revoke("", []revocation{v})
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.command)
@@ -146,6 +151,7 @@ func (r *revoker) record(ctx context.Context, v revocation) error {
 	if b == nil {
 		return nil
 	}
+
 	select {
 	case <-b.Record(busMessage{Revoked: &v}.encode()):
 		return nil
@@ -157,15 +163,15 @@ func (r *revoker) record(ctx context.Context, v revocation) error {
 }
 
 // closeUnverifiable makes clients authenticate again after revocations were lost, unless the
-// application can be asked about them. It cannot about topics that bypass Authorize.
-func (r *revoker) closeUnverifiable(canAsk bool) {
+// application can reauthorize them. It cannot do so for topics that bypass Authorize.
+func (r *revoker) closeUnverifiable(canReauthorize bool) {
 	r.delivery.WithLock(func() {
 		r.lostAt = r.now()
 		for c := range r.delivery.conns.all {
 			c.mu.Lock()
 			byServer := len(c.serverTopics) > 0
 			c.mu.Unlock()
-			if !canAsk || byServer || c.pendingAuth != nil {
+			if !canReauthorize || byServer || c.pendingAuth != nil {
 				c.sendAway(closeTryLater, "revocations were lost: reconnect")
 			}
 		}
@@ -183,6 +189,7 @@ func (r *revoker) revoke(sender string, all []revocation) {
 		from = p.ackReceivedAt
 	}
 	r.mu.Unlock()
+
 	fresh := false
 	r.delivery.WithLock(func() {
 		for i := range all {
@@ -192,6 +199,7 @@ func (r *revoker) revoke(sender string, all []revocation) {
 			if !r.revoked.add(v, now) {
 				continue
 			}
+
 			fresh = true
 			for c := range r.delivery.conns.byUser[v.User] {
 				for _, t := range v.Topics {
@@ -203,6 +211,7 @@ func (r *revoker) revoke(sender string, all []revocation) {
 			}
 		}
 	})
+
 	if !fresh {
 		return
 	}

@@ -34,6 +34,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	h.proto.peers.timeouts = new(h.cfg.timeouts) // see followLatency
 	h.proto.mu.Unlock()
 	h.delivery.runCtx = ctx
+
 	poolCtx, stopPool := context.WithCancel(context.Background())
 	defer stopPool()
 	var pool sync.WaitGroup
@@ -45,6 +46,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	if h.cfg.Transport != nil {
 		stopNotify = h.cfg.Transport.Notify(changed)
 	}
+
 	begun, err := h.proto.startEngine(ctx, changed)
 	if begun && h.startBus(ctx) {
 		close(h.proto.ready)
@@ -53,6 +55,7 @@ func (h *Hub) Run(ctx context.Context) error {
 			defer t.Handle(connsTopic, h.commands.receiveCall)()
 			stopHandle = t.Handle(transportTopic, h.receive)
 		}
+
 		h.followServing()
 		// The peers may have concluded that this node runs no hub, and would pass its clients over.
 		h.proto.peers.greetMembers()
@@ -60,6 +63,7 @@ func (h *Hub) Run(ctx context.Context) error {
 		close(h.admission.started)
 		h.proto.tasks.wg.Go(func() { h.tick(ctx, changed) })
 		h.proto.tasks.wg.Go(func() { h.delivery.ServeLarge(ctx) })
+
 		graceful := false
 		select {
 		case <-ctx.Done():
@@ -68,19 +72,24 @@ func (h *Hub) Run(ctx context.Context) error {
 			close(h.auth.stopping)
 			graceful = h.drain(ctx)
 		}
+
 		h.admission.setAccept(false)
 		h.proto.peers.announceStop(graceful)
 		h.proto.peers.leaveBus(ctx)
 	}
+
+	// Stop the inputs first, then the goroutines, and wait for those.
 	stopHandle()
 	stopNotify()
 	if h.proto.broker != nil {
 		h.proto.broker.close()
 	}
+
 	h.proto.mu.Lock()
 	h.proto.ended = true
 	cancel()
 	h.proto.mu.Unlock()
+
 	stopPool()
 	pool.Wait()
 	h.admission.handlers.Wait()
@@ -97,10 +106,12 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 	defer slow.Stop()
 	announce := time.NewTimer(untilAnnouncement())
 	defer announce.Stop()
+
 	var evicted uint64
 	defer h.publisher.failPublishes()
 	defer h.delivery.Count.Lagging.Store(0)
 	h.proto.updateView()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -136,7 +147,7 @@ func untilAnnouncement() time.Duration {
 }
 
 // announceLocked sends the periodic messages, including the greetings that would be due before the
-// next announcement.
+// next announcement. It requires the protocol lock.
 func (h *Hub) announceLocked() {
 	if h.proto.mesh != nil {
 		h.proto.mesh.Announce(h.now())
@@ -174,11 +185,12 @@ func (h *Hub) followServing() {
 	if suspend == h.admission.suspended.Load() {
 		return
 	}
+
 	held := false
 	h.delivery.WithLock(func() {
 		h.admission.suspended.Store(suspend)
 		for c := range h.delivery.conns.all {
-			if suspend && !c.stays {
+			if suspend && !c.staysOnNode {
 				c.sendAway(closeTryLater, reasonNotServing)
 			} else if !suspend && c.pausesWithNode() {
 				c.out.Held = true
@@ -186,18 +198,21 @@ func (h *Hub) followServing() {
 			}
 		}
 	})
+
 	if held {
 		h.proto.input(h.proto.reauth.servingLocked)
 	}
 }
 
 // drain performs a graceful shutdown in three phases: it hands the partitions over, closes the
-// connections, and waits until the engine may leave (R10). It reports whether the handover was
-// complete, so that no other node needs this one's data.
+// connections, and waits until the engine may leave, which is when it leads nothing, holds no copy
+// and has no pending publish (R10). It reports whether the handover was complete, so that no other
+// node needs this one's data.
 func (h *Hub) drain(ctx context.Context) bool {
 	h.admission.setAccept(false)
 	h.proto.beginDrain()
-	hopeful := time.Now() // when a handover last seemed possible or necessary
+
+	lastViable := time.Now() // when a handover last seemed possible or necessary
 	wait := func(done func() bool) bool {
 		deadline := time.After(h.cfg.timeouts.drain)
 		t := time.NewTicker(20 * time.Millisecond)
@@ -206,10 +221,11 @@ func (h *Hub) drain(ctx context.Context) bool {
 			h.proto.mu.Lock()
 			ok := done()
 			if mesh := h.proto.mesh; mesh == nil || h.proto.peers.aloneLocked() || !mesh.Stranded() {
-				hopeful = time.Now()
+				lastViable = time.Now()
 			}
 			h.proto.mu.Unlock()
-			if ok || time.Since(hopeful) >= strandedTimeout {
+
+			if ok || time.Since(lastViable) >= strandedTimeout {
 				return ok
 			}
 			select {
@@ -221,12 +237,15 @@ func (h *Hub) drain(ctx context.Context) bool {
 			}
 		}
 	}
+
 	alone := h.proto.peers.aloneLocked
 	wait(func() bool { return alone() || h.proto.node.Stats().Leading == 0 })
+
 	h.closeSockets(ctx)
 	if ctx.Err() != nil {
 		return false
 	}
+
 	ok := wait(func() bool {
 		if mesh := h.proto.mesh; mesh == nil || mesh.HandedOver() {
 			h.proto.ended = true // On a busy node, some publish would always be in flight.
@@ -244,18 +263,19 @@ func (h *Hub) drain(ctx context.Context) bool {
 	return ok
 }
 
-// closeSockets asks all clients to reconnect elsewhere and waits until their handlers have
-// returned. It closes the connections in random order over up to Config.DrainSpread, so that the
-// other nodes are not hit all at once.
+// closeSockets sends all clients to other nodes and waits until their handlers have returned. It
+// closes the connections in random order over up to Config.DrainSpread, so that the other nodes are
+// not hit all at once.
 func (h *Hub) closeSockets(ctx context.Context) {
 	var conns []*Conn
 	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
-			if !c.stays {
+			if !c.staysOnNode {
 				conns = append(conns, c)
 			}
 		}
 	})
+
 	spread := min(h.cfg.DrainSpread, time.Duration(len(conns))*5*time.Millisecond)
 	rand.Shuffle(len(conns), func(i, j int) { conns[i], conns[j] = conns[j], conns[i] })
 	t := time.NewTimer(0)
@@ -269,6 +289,7 @@ func (h *Hub) closeSockets(ctx context.Context) {
 		c.sendAway(closeRestart, reasonRestart)
 		t.Reset(spread / time.Duration(len(conns)))
 	}
+
 	done := make(chan struct{})
 	h.proto.tasks.spawn(func(context.Context) { h.admission.handlers.Wait(); close(done) })
 	select {

@@ -79,12 +79,14 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, refusedNoAuthenticate.cause, http.StatusNotImplemented)
 		return
 	}
+
 	if g, ok := w.(gateway.Writer); ok {
 		ch.kind = translated
 		ch.gateway = &gatewayState{Session: g.Session}
 		ch.serveWebSocket(g.ResponseWriter, r, nil)
 		return
 	}
+
 	q := r.URL.Query()
 	if q.Get("protocol") != "" && q.Get("protocol") != "1" {
 		ch.kind = version2
@@ -92,6 +94,7 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if q.Get("auth") == "bearer" {
 		r, ch.token = withBearer(r)
 	}
+
 	switch {
 	case hasToken(r.Header, "Upgrade", "websocket"):
 		ch.serveWebSocket(w, r, q)
@@ -108,6 +111,7 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// serveWebSocket admits a request, performs the handshake and starts serving the socket.
 func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q url.Values) {
 	h := ch.hub
 	if !h.admission.enter() {
@@ -119,10 +123,12 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 			ch.end()
 		}
 	}()
+
 	ch.trial = q.Get("probe") == frame.Trial
 	if !ch.admit(w, r, q) {
 		return
 	}
+
 	var err error
 	subprotocols := h.cfg.Subprotocols
 	if ch.gateway != nil {
@@ -132,15 +138,20 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 		ch.logAcceptError(r, err)
 		return
 	}
+
 	if ch.kind == version2 && q.Get("binary") == "1" {
 		ch.sock.UseBinary()
 	}
 	if ch.sock.Subprotocol() == "" && r.Header.Get("Sec-WebSocket-Protocol") != "" {
 		ch.logRefusal(refusedSubprotocol)
 	}
+
 	if ch.gateway != nil {
 		ch.authenticateGateway(r)
 	}
+
+	// If the request's values can outlive it, ServeHTTP returns and another goroutine serves the
+	// socket. Otherwise this goroutine does, which keeps the values from being reused.
 	ctx := context.Background()
 	obstacle := ""
 	if !h.cfg.NoRequestValues {
@@ -156,6 +167,7 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 		ch.serve(ctx)
 		return
 	}
+
 	ch.detached = true
 	h.admission.handlers.Go(func() { ch.serve(ctx) })
 }
@@ -173,6 +185,7 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 		ch.retryLater(w, refusedMaxConns)
 		return false
 	}
+
 	if addr := h.limitedAddress(r); addr != "" {
 		if !h.admission.counts.acquire("address", addr, h.cfg.MaxPerAddress) {
 			ch.retryLater(w, refusedMaxPerAddress)
@@ -180,6 +193,7 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 		}
 		ch.addr = new(addr)
 	}
+
 	if h.cfg.Authenticate != nil && ch.gateway == nil {
 		ch.token = nil
 		if !ch.authenticate(w, r) {
@@ -190,6 +204,7 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 			return false
 		}
 	}
+
 	var err error
 	ch.number, err = strconv.ParseUint(q.Get("count"), 10, countBits)
 	ch.client = strings.Clone(q.Get("client"))
@@ -232,10 +247,12 @@ func (ch *connHandler) read(ctx context.Context, running <-chan struct{}, ready 
 		if !ready && ch.detached && ch.park(ctx, running) {
 			return
 		}
+
 		b, text, err := ch.sock.ReadThenSettle(ch.settle)
 		if err != nil {
 			break
 		}
+
 		if running != nil {
 			<-running
 		}
@@ -249,6 +266,7 @@ func (ch *connHandler) read(ctx context.Context, running <-chan struct{}, ready 
 			}
 		})
 	}
+
 	ch.sock.Abandon()
 	if running != nil {
 		<-running
@@ -257,18 +275,21 @@ func (ch *connHandler) read(ctx context.Context, running <-chan struct{}, ready 
 		c.waitForCalls(context.Background(), func(*callQueue) bool { return false })
 		c.unregister()
 	}
+
 	ch.sock.Finish()
 	if ch.detached {
 		ch.end()
 	}
 }
 
+// settle gives the calls of a client that has left some time to finish.
 func (ch *connHandler) settle() {
 	if c := ch.conn.Load(); c != nil {
 		c.settle()
 	}
 }
 
+// park reports whether the socket will call read again when there is input.
 func (ch *connHandler) park(ctx context.Context, running <-chan struct{}) bool {
 	return ch.sock.Park(func() { ch.read(ctx, running, true) })
 }
@@ -287,6 +308,7 @@ func (ch *connHandler) step(ctx context.Context, fn func(ctx context.Context)) (
 		defer cancel()
 		ch.hub.guard(ch.sock, func() { fn(ctx) })
 	})
+
 	slow := time.NewTimer(slowStep)
 	defer slow.Stop()
 	select {
@@ -304,12 +326,14 @@ func (ch *connHandler) begin(values context.Context) (running <-chan struct{}) {
 		ch.sock.Close(closeNormal, "")
 		return nil
 	}
+
 	if ch.gateway != nil {
 		return ch.step(values, func(ctx context.Context) { ch.openGateway(ctx, values) })
 	}
 	if ch.hub.cfg.Authenticate != nil {
 		return ch.step(values, func(ctx context.Context) { ch.open(ctx, values) })
 	}
+
 	deadline := time.Now().Add(ch.hub.cfg.timeouts.auth)
 	first := ch.token
 	ch.token = nil
@@ -319,6 +343,7 @@ func (ch *connHandler) begin(values context.Context) (running <-chan struct{}) {
 			return nil
 		}
 	}
+
 	return ch.step(values, func(ctx context.Context) {
 		check := func(ctx context.Context) (Identity, error) { return ch.hub.cfg.AuthenticateFrame(ctx, first) }
 		if ch.identify(ch.hub.auth.authenticate(ctx, handshakeOverdue, deadline, check)) {
@@ -336,10 +361,12 @@ func (ch *connHandler) readFirst(deadline time.Time) ([]byte, bool) {
 		ch.closeForRetry(refusedAuthFailed.cause)
 		return nil, false
 	}
+
 	if text && !utf8.Valid(b) {
 		ch.sock.Close(closeNotUTF8, "a text frame is not valid UTF-8")
 		return nil, false
 	}
+
 	ch.sock.SetReadDeadline(time.Time{})
 	return b, true
 }
@@ -365,6 +392,7 @@ func (ch *connHandler) identify(id Identity, err error) bool {
 	return false
 }
 
+// closeForRetry closes the socket with a code after which the client tries again.
 func (ch *connHandler) closeForRetry(reason string) {
 	ch.hub.count.refused.Add(1)
 	ch.sock.Close(closeTryLater, reason)
@@ -378,6 +406,7 @@ func (ch *connHandler) open(ctx, values context.Context) {
 		ch.sock.Close(closeExpired, refusedExpired.cause)
 		return
 	}
+
 	c := &Conn{
 		hub:       h,
 		id:        h.newConnID(),
@@ -395,16 +424,18 @@ func (ch *connHandler) open(ctx, values context.Context) {
 	if ch.client != "" {
 		c.clientKey = clientKey(ch.identity.User, ch.client)
 	}
+
 	if why, ok := c.register(); !ok {
 		ch.logRefusal(why)
 		return
 	}
 	ch.conn.Store(c)
 	if h.cfg.OnConnect != nil {
-		c.enqueue(ctx, &call{lane: laneConnect, run: ch.onConnect})
+		c.enqueue(ctx, &call{order: orderConnect, run: ch.onConnect})
 	}
 }
 
+// onConnect calls Config.OnConnect, and closes the socket if that fails.
 func (ch *connHandler) onConnect(ctx context.Context) {
 	var err error
 	c := ch.conn.Load()

@@ -43,15 +43,17 @@ type shard struct {
 	_ [128 - 64]byte // one mutex per pair of cache lines
 }
 
+// ShardIndex returns the index of a topic's shard, both in the protocol and in delivery.
 func (pr *protocol) ShardIndex(topic string) int {
 	return home.PartitionOf(topic, cmp.Or(pr.partitions, wire.Partitions)) % shardCount
 }
 
 func (pr *protocol) shardOf(topic string) *shard { return &pr.mu[pr.ShardIndex(topic)] }
 
-// lockShard locks a shard for an input. The engine must learn of a pause before any other input
-// (R23), and only the holder of the whole lock can tell it. If the last such input was a while ago,
-// lockShard therefore makes an empty one first.
+// lockShard locks a shard for an input. The engine must learn of a pause before any other input, so
+// that a paused leader confirms that it still leads (R23). Only the holder of the whole lock can
+// report a pause. If the last such input was a while ago, lockShard therefore makes an empty one
+// first.
 func (pr *protocol) lockShard(s *shard, now time.Duration) {
 	s.mu.Lock()
 	if now-pr.pause.lastInput > pr.cfg.timeouts.pause/4 {
@@ -74,20 +76,23 @@ func (pr *protocol) unlockShard(s *shard) {
 	for i := range out.Acks {
 		s.ackLocked(&out.Acks[i], pr.count)
 	}
-	sockets := pr.delivery.Shard(s.engine.Index())
+
+	deliveryShard := pr.delivery.Shard(s.engine.Index())
 	inShard := false
 	flush := len(out.Events) > 0
 	for _, e := range out.Events {
-		if pr.delivery.EnqueueInShard(sockets, e) {
+		if pr.delivery.EnqueueInShard(deliveryShard, e) {
 			inShard = true
 		} else {
 			pr.routeEventLocked(e)
 		}
 	}
+
 	s.engine.Reset()
-	crowded := s.engine.NeedsEviction()
+	overBudget := s.engine.NeedsEviction()
 	s.mu.Unlock()
-	if crowded || len(slow) > 0 {
+
+	if overBudget || len(slow) > 0 {
 		pr.input(func() {
 			for _, p := range slow {
 				pr.reportBacklogLocked(p)
@@ -97,8 +102,9 @@ func (pr *protocol) unlockShard(s *shard) {
 			}
 		})
 	}
+
 	if inShard {
-		pr.delivery.FlushShard(sockets)
+		pr.delivery.FlushShard(deliveryShard)
 	}
 	if flush {
 		pr.delivery.Flush()

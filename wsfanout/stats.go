@@ -63,12 +63,15 @@ func (h *Hub) Stats() Stats {
 		Dropped:    d.Dropped.Load(),
 		Compressed: h.pool.Deflations(),
 	}
+
 	h.delivery.WithLock(func() { s.Topics, s.Users = len(h.delivery.Topics), len(h.delivery.conns.byUser) })
+
 	h.proto.mu.Lock()
 	defer h.proto.mu.Unlock()
 	if h.proto.node == nil {
 		return s
 	}
+
 	n := h.proto.node.Stats()
 	s.Settled = h.proto.node.Settled() && h.proto.brokerErrLocked() == nil
 	s.Homes = n.Leading

@@ -62,6 +62,7 @@ func (s *streamRegistry) serverContext(r *http.Request) context.Context {
 	if !ok {
 		return context.Background()
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.servers[server] == nil {
@@ -79,6 +80,7 @@ func (s *streamRegistry) serverContext(r *http.Request) context.Context {
 func (s *streamRegistry) input(secret string, seq uint64, b []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st := s.open[secret]
 	switch {
 	case st == nil:
@@ -92,6 +94,7 @@ func (s *streamRegistry) input(secret string, seq uint64, b []byte) error {
 		st.sock.Close(closeTooLarge, "a frame is too large")
 		return ErrTooLarge
 	}
+
 	err := st.sock.Put(b)
 	if err == nil {
 		st.seq = seq
@@ -105,22 +108,25 @@ func (s *streamRegistry) input(secret string, seq uint64, b []byte) error {
 func (h *Hub) serveInput(w http.ResponseWriter, r *http.Request) {
 	setCORSHeaders(w, r) // the secret authorizes the request, so its origin does not matter
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(streamWriteTimeout))
+
 	// A body that is truncated here still exceeds MaxFrame, so the stream's node closes the stream.
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxInputHeader+h.cfg.MaxFrame+1))
 	line, data, found := bytes.Cut(body, []byte("\n"))
 	secret, number, _ := strings.Cut(string(line), " ")
-	seq, bad := strconv.ParseUint(number, 10, 64)
-	if err != nil || bad != nil || !found || seq == 0 || len(line) >= maxInputHeader {
+	seq, seqErr := strconv.ParseUint(number, 10, 64)
+	if err != nil || seqErr != nil || !found || seq == 0 || len(line) >= maxInputHeader {
 		http.Error(w, "the body must be the stream's secret, a space, a sequence number from 1, a line feed and a frame",
 			http.StatusBadRequest)
 		return
 	}
+
 	select {
 	case <-h.proto.ready:
 		err = h.commands.commandConn(r.Context(), &command{Op: opInput, Conn: secret, Seq: seq, Data: data})
 	default:
 		err = ErrClosed
 	}
+
 	switch {
 	case err == nil:
 		w.WriteHeader(http.StatusNoContent)
@@ -142,6 +148,7 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 	if !ch.checkOrigin(w, r, "") {
 		return
 	}
+
 	var plain *eventSourceState
 	if ch.kind == version1 {
 		plain = ch.beginEventSource(w, r, q)
@@ -149,6 +156,7 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 			return
 		}
 	}
+
 	if !h.admission.enter() {
 		ch.retryLater(w, refusedNotServing)
 		return
@@ -162,17 +170,20 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 		http.Error(w, "the server cannot stream this response", http.StatusNotImplemented)
 		return
 	}
+
 	var err error
 	if ch.sock, err = h.pool.NewLocal(true); err != nil {
 		ch.retryLater(w, refusedNotServing)
 		return
 	}
+
 	values := context.Background()
 	if !h.cfg.NoRequestValues {
 		var release func()
 		values, release = reqctx.Borrow(r.Context())
 		defer release()
 	}
+
 	var first []byte
 	if plain != nil {
 		first, plain.sock = retryField(time.Second), ch.sock
@@ -181,11 +192,14 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 		defer h.streams.add(secret, &stream{sock: ch.sock, limit: h.cfg.MaxFrame})()
 		first = appendEvent(nil, frame.Marshal(frame.Stream{Type: frame.Open, Stream: secret}))
 	}
+
+	// When the HTTP server shuts down, send the client to another node.
 	defer context.AfterFunc(serving, func() {
 		spread := min(h.cfg.DrainSpread, time.Duration(h.admission.open.Load())*5*time.Millisecond)
 		ch.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500+spread.Milliseconds())})))
 		ch.sock.Close(closeRestart, reasonRestart)
 	})()
+
 	var reader sync.WaitGroup
 	reader.Go(func() { ch.serve(values) })
 	defer reader.Wait()
@@ -193,6 +207,7 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 	ch.writeStream(w, r, first, plain)
 }
 
+// startStream writes the header of an event stream.
 func startStream(w http.ResponseWriter) {
 	header := w.Header()
 	header.Set("Content-Type", "text/event-stream")
@@ -206,6 +221,7 @@ func (ch *connHandler) writeStream(w http.ResponseWriter, r *http.Request, b []b
 	deadline := &writeDeadline{conn: http.NewResponseController(sock.Innermost(w))}
 	defer deadline.release()
 	defer ch.sock.OnAbort(deadline.interrupt)()
+
 	startStream(w)
 	out := http.NewResponseController(w)
 	for last := false; ; {
@@ -213,11 +229,13 @@ func (ch *connHandler) writeStream(w http.ResponseWriter, r *http.Request, b []b
 		if _, err := w.Write(b); err != nil || out.Flush() != nil || last {
 			return
 		}
+
 		deadline.set(time.Time{}) // over HTTP/2, an idle stream would be reset when it passed
 		frames, err := ch.sock.Take(r.Context())
 		if err != nil {
 			return
 		}
+
 		b = b[:0]
 		if cap(b) > 4<<10 {
 			b = nil

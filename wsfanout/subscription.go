@@ -118,6 +118,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	case o.Device != "" && (o.Identity.User == "" || h.cfg.Cursors == nil):
 		return nil, errors.New("SubscribeOptions.Device needs Identity.User and Config.Cursors: set both")
 	}
+
 	if err := h.proto.waitUntilReady(ctx); err != nil {
 		return nil, err
 	}
@@ -125,6 +126,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	if err != nil {
 		return nil, ErrClosed
 	}
+
 	c := &Conn{
 		hub:          h,
 		id:           h.newConnID(),
@@ -135,12 +137,14 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 		serverTopics: map[string]struct{}{topic: {}},
 		pendingAuth:  &pendingAuth{since: began},
 	}
+
 	// In a hub without connections of its own, a user's subscription takes their place.
-	asked, onlyKind := o.AsConn || o.Device != "", !h.cfg.authenticates()
-	c.stays = !asked && !onlyKind
+	asConn, servesNoHTTP := o.AsConn || o.Device != "", !h.cfg.authenticates()
+	c.staysOnNode = !asConn && !servesNoHTTP
 	c.initDelivery()
 	c.out.HasDevice = o.Device != ""
-	s := &Subscription{conn: c, limited: asked || h.cfg.setsConnLimits, topic: topic, interrupt: inflight.Interrupt(ctx)}
+	s := &Subscription{conn: c, limited: asConn || h.cfg.setsConnLimits, topic: topic, interrupt: inflight.Interrupt(ctx)}
+
 	if o.Device != "" {
 		s.device = newDeviceCursor(c, o.Device, topic)
 	}
@@ -158,6 +162,7 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 			return err
 		}
 	}
+
 	if s.device != nil {
 		record, err := s.device.load(ctx)
 		if err != nil {
@@ -166,6 +171,7 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 			from = record.resumeFrom(time.Now())
 		}
 	}
+
 	s.state = follow.From(from.Clone())
 	s.request()
 	s.frames, err = s.conn.sock.Take(ctx)
@@ -174,12 +180,14 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 	} else if err != nil {
 		return err
 	}
+
 	// The response gives Cursor its start. A gap is left for Next to report.
 	if f, _, err := frame.Decode(s.frames[0].Payload()); err == nil && f.Kind != frame.Lost {
 		if _, _, err = s.step(); err != nil {
 			return err
 		}
 	}
+
 	if s.device != nil {
 		return s.device.claim(ctx, s.Cursor())
 	}
@@ -191,11 +199,12 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 func (s *Subscription) admit() (err error) {
 	c := s.conn
 	leave := func() {}
-	if !c.stays {
+	if !c.staysOnNode {
 		if leave, err = s.enter(); err != nil {
 			return err
 		}
 	}
+
 	if c.identity.expired() {
 		err = s.refuse(refusedExpired)
 	} else if _, ok := c.register(); !ok {
@@ -205,6 +214,7 @@ func (s *Subscription) admit() (err error) {
 		leave()
 		return err
 	}
+
 	s.released = make(chan struct{})
 	open, unbind := c.sock.Bind(context.Background())
 	context.AfterFunc(open, func() {
@@ -226,6 +236,7 @@ func (s *Subscription) enter() (leave func(), err error) {
 	case <-h.admission.started: // Run closes it right after the engine has started.
 	case <-h.life.Done():
 	}
+
 	if !h.admission.enter() {
 		h.count.refused.Add(1)
 		if h.admission.suspended.Load() {
@@ -233,6 +244,7 @@ func (s *Subscription) enter() (leave func(), err error) {
 		}
 		return nil, ErrClosed
 	}
+
 	ch := &connHandler{hub: h, identity: s.conn.identity}
 	switch open := h.admission.open.Add(1); {
 	case !s.limited:
@@ -248,6 +260,7 @@ func (s *Subscription) enter() (leave func(), err error) {
 	return ch.end, nil
 }
 
+// refuse counts a refusal and returns its error.
 func (s *Subscription) refuse(why refusal) error {
 	s.conn.hub.count.refused.Add(1)
 	return fmt.Errorf("%s: %s", why.cause, why.remedy)
@@ -258,10 +271,12 @@ func (s *Subscription) request() {
 	const ref = 1
 	h := s.conn.hub
 	opts := h.cfg.optionsOf(s.topic)
+
 	s.mu.Lock()
 	s.state.Request(ref)
 	from := s.state.Cursor().Clone()
 	s.mu.Unlock()
+
 	h.delivery.WithLock(func() {
 		c := s.conn
 		if c.pendingAuth != nil && c.pendingAuth.removed[s.topic] {
@@ -294,7 +309,7 @@ func (s *Subscription) endError() error {
 }
 
 // Next waits for the next event. If ctx ends first, it returns the cause, and the subscription
-// stays usable. The caller owns the event's data. Concurrent calls take turns.
+// stays usable. The caller owns the event's data. Concurrent calls run one at a time.
 //
 // Once the subscription has ended, the error matches ErrClosed. If the user's access was withdrawn,
 // it also matches ErrForbidden. Otherwise the client should reconnect.
@@ -326,6 +341,7 @@ func (s *Subscription) take(ctx context.Context) ([]*sock.Frame, error) {
 	} else if interrupt.Err() != nil {
 		return nil, ErrClosed
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(interrupt, func() { cancel(ErrClosed) })()
@@ -339,6 +355,7 @@ func (s *Subscription) step() (e Event, ok bool, err error) {
 	if err != nil || f.Type == frame.Presence {
 		return e, false, err
 	}
+
 	s.mu.Lock()
 	verdict, err := s.state.Take(&f)
 	s.mu.Unlock()
@@ -348,6 +365,7 @@ func (s *Subscription) step() (e Event, ok bool, err error) {
 	if verdict != follow.Deliver || (f.Type == frame.Subscribed && f.Kind != frame.Lost) {
 		return e, false, err
 	}
+
 	e.Topic = s.topic
 	e.Position = Position{Epoch: f.Epoch, Offset: f.Offset}
 	if f.Type == frame.Subscribed || f.Type == frame.Gap {

@@ -20,6 +20,7 @@ func (g *taskGroup) spawn(fn func(ctx context.Context)) bool {
 	return g.spawnLocked(fn)
 }
 
+// spawnLocked is spawn for the holder of at least one shard of the protocol lock.
 func (g *taskGroup) spawnLocked(fn func(ctx context.Context)) bool {
 	ctx := g.ctx
 	if ctx == nil || ctx.Err() != nil {

@@ -38,8 +38,9 @@ var defaultTimeouts = timeouts{
 	callback: 10 * time.Second,
 }
 
-// A stretched hub waits for every member of its transport to run a hub. It keeps the bound on
-// its drain, which also ends a handover that cannot complete.
+// Tests can stretch a hub's timeouts so that none fires by accident. Such a hub waits for every
+// member of its transport to run a hub. It keeps the bound on its drain, which also ends a handover
+// that cannot complete.
 func init() {
 	stretch.Register(func(h *Hub) {
 		const t = stretch.Timeout

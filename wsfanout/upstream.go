@@ -7,6 +7,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
+// The methods in this file, together with ShardIndex, implement delivery.Upstream.
+
 // LeaderOf returns the term of the node that leads the topic, or zero.
 func (pr *protocol) LeaderOf(topic string) cursor.Term {
 	pr.mu.Lock()
@@ -17,6 +19,7 @@ func (pr *protocol) LeaderOf(topic string) cursor.Term {
 	return pr.node.LeaderTerm(topic)
 }
 
+// SendPresence sends a presence message to a hub, over the bus or its link.
 func (pr *protocol) SendPresence(to string, m presence.Message) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -40,6 +43,7 @@ func (pr *protocol) Attach(id, replaces home.ClientID, topic string, from cursor
 	})
 }
 
+// Detach ends a client's subscription in the engine.
 func (pr *protocol) Detach(id home.ClientID, topic string) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()

@@ -197,7 +197,8 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited 
 	defer cancel(nil)
 	defer context.AfterFunc(cm.proto.tasks.ctx, func() { cancel(ErrClosed) })()
 
-	began, known := cm.proto.now(), cm.revoker.revoked.number.Load()
+	began := cm.proto.now()
+	known := cm.revoker.revoked.number.Load()
 	var b []byte
 	posted := false
 	try := func(delayed bool) {

@@ -124,7 +124,8 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	d := c.hub.delivery
 	timeout := c.hub.cfg.timeouts.start
 	d.WithLock(func() {
-		err, started = c.subscribeLocked(topics, opts), d.StartingLocked(&c.out, topics)
+		err = c.subscribeLocked(topics, opts)
+		started = d.StartingLocked(&c.out, topics)
 
 		// While an earlier call's subscription still lacks its leader, do not wait again. An
 		// OnConnect that subscribes one topic at a time would wait for each of them.

@@ -109,7 +109,8 @@ func (c *Conn) settle() {
 			c.mu.Unlock()
 			return
 		}
-		left, changed := c.calls.settleTime(), c.calls.nextChange()
+		left := c.calls.settleTime()
+		changed := c.calls.nextChange()
 		c.mu.Unlock()
 
 		if left <= 0 {

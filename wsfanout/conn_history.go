@@ -257,7 +257,8 @@ func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*deliv
 
 	// The extra message is not sent. The subscription starts after it.
 	if len(page.Messages) > n {
-		r.From.Offset, r.Offset = first.Offset, first.Offset
+		r.From.Offset = first.Offset
+		r.Offset = first.Offset
 		r.From.Epoch, err = cursor.ParseTerm(first.Epoch)
 	}
 

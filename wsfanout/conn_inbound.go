@@ -154,9 +154,11 @@ func (c *Conn) runFrame(ctx context.Context, f *clientFrame) {
 func (c *Conn) applyRateLimits(ctx context.Context, size int, urgent bool) bool {
 	c.mu.Lock()
 	now := time.Now()
-	frames, volume := c.frameRate.take(1, now), c.byteRate.take(size, now)
+	frames := c.frameRate.take(1, now)
+	volume := c.byteRate.take(size, now)
 	if urgent {
-		frames, volume = min(frames, c.frameRate.cost(1)), min(volume, c.byteRate.cost(size))
+		frames = min(frames, c.frameRate.cost(1))
+		volume = min(volume, c.byteRate.cost(size))
 	}
 	c.mu.Unlock()
 

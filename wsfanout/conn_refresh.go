@@ -37,7 +37,9 @@ func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
 
 // refresh replaces the identity of the connection. After an error, nothing has changed.
 func (c *Conn) refresh(ctx context.Context, token string) error {
-	h, old, since := c.hub, c.Identity(), c.hub.now()
+	h := c.hub
+	old := c.Identity()
+	since := c.hub.now()
 	if !old.Expires.IsZero() { // The expiry waits for this call.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, max(time.Until(old.Expires), c.hub.cfg.timeouts.callback))

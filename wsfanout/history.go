@@ -74,7 +74,8 @@ func (h *Hub) History(ctx context.Context, topic string, opts *HistoryOptions) (
 	// The caller owns the result, so it must not share memory with the retained records.
 	for i := range page.Messages {
 		m := &page.Messages[i]
-		m.ID, m.Data = strings.Clone(m.ID), bytes.Clone(m.Data)
+		m.ID = strings.Clone(m.ID)
+		m.Data = bytes.Clone(m.Data)
 	}
 	return page, err
 }

@@ -61,7 +61,8 @@ func (p *clientPage) prepend(topic string, older []archive.Message) {
 		}
 	}
 
-	p.Messages, p.envelopes = slices.Concat(messages, p.Messages), slices.Concat(envelopes, p.envelopes)
+	p.Messages = slices.Concat(messages, p.Messages)
+	p.envelopes = slices.Concat(envelopes, p.envelopes)
 }
 
 // hasHole reports whether a record after the page's first message was lost.

@@ -105,7 +105,8 @@ func (in inspector) busiest(score func(topicRow) float64) func(context.Context, 
 			},
 		}
 
-		d, now := in.delivery, in.now()
+		d := in.delivery
+		now := in.now()
 		visit := func(name string, t *delivery.Topic) {
 			if t != nil && strings.Contains(name, r.Find) {
 				top.Add(topicRow{name, len(t.Subs), t.Rate(now)})

@@ -278,7 +278,8 @@ func (p *peer) postQueued(ctx context.Context, spare []linkItem) []linkItem {
 			return spare
 		}
 		p.items = spare
-		p.queued, p.posting = 0, p.queued
+		p.posting = p.queued
+		p.queued = 0
 		p.mu.Unlock()
 
 		for _, it := range items {

@@ -189,7 +189,8 @@ func (ps *peers) viewLocked() home.View {
 	}
 
 	if v.Settled && !ps.settled {
-		ps.settled, ps.settledAt = true, ps.now()
+		ps.settled = true
+		ps.settledAt = ps.now()
 		for _, id := range v.Alive {
 			if id != ps.self {
 				ps.greetLocked(ps.peerLocked(id))

@@ -198,7 +198,8 @@ func (pb *publisher) trySubmit(s *shard, m home.Publish, c *publishCall) (window
 	if c.handle, err = s.engine.Publish(now, m); err != nil {
 		return nil, fmt.Errorf("wsfanout: publish: %w", err)
 	}
-	c.shard, s.waiting[c.handle] = s, c
+	c.shard = s
+	s.waiting[c.handle] = c
 	s.window += c.weight
 	pb.count.published.Add(1)
 	return nil, nil

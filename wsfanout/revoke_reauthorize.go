@@ -55,7 +55,8 @@ type reauthorizer struct {
 func (r *reauthorizer) beginLocked(peers ...*peer) {
 	r.round++
 	if r.awaited == nil {
-		r.awaited, r.since = map[string]uint64{}, r.now()
+		r.awaited = map[string]uint64{}
+		r.since = r.now()
 		r.delivery.Later(r.holdLocked)
 	}
 	for _, p := range peers {

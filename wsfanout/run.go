@@ -167,7 +167,8 @@ func (h *Hub) followLatency() (changed bool) {
 	if node == nil {
 		return false
 	}
-	hello, t := h.cfg.timeouts.hello+2*node.Slack(), h.proto.peers.timeouts
+	hello := h.cfg.timeouts.hello+2*node.Slack()
+	t := h.proto.peers.timeouts
 	changed = hello != t.hello
 	if changed { // only this goroutine writes it
 		h.proto.mu.Lock()

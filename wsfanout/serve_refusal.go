@@ -99,7 +99,8 @@ func (l *refusalLimiter) allow(cause string, now time.Duration) (suppressed int,
 		return 0, false
 	}
 	suppressed = l.suppressed[cause]
-	l.next[cause], l.suppressed[cause] = now+refusalInterval, 0
+	l.next[cause] = now+refusalInterval
+	l.suppressed[cause] = 0
 	return suppressed, true
 }
 

@@ -186,7 +186,8 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 
 	var first []byte
 	if plain != nil {
-		first, plain.sock = retryField(time.Second), ch.sock
+		first = retryField(time.Second)
+		plain.sock = ch.sock
 	} else {
 		secret := h.newConnID()
 		defer h.streams.add(secret, &stream{sock: ch.sock, limit: h.cfg.MaxFrame})()

@@ -64,7 +64,10 @@ func (h *Hub) Stats() Stats {
 		Compressed: h.pool.Deflations(),
 	}
 
-	h.delivery.WithLock(func() { s.Topics, s.Users = len(h.delivery.Topics), len(h.delivery.conns.byUser) })
+	h.delivery.WithLock(func() {
+		s.Topics = len(h.delivery.Topics)
+		s.Users = len(h.delivery.conns.byUser)
+	})
 
 	h.proto.mu.Lock()
 	defer h.proto.mu.Unlock()

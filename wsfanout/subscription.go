@@ -139,7 +139,8 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	}
 
 	// In a hub without connections of its own, a user's subscription takes their place.
-	asConn, servesNoHTTP := o.AsConn || o.Device != "", !h.cfg.authenticates()
+	asConn := o.AsConn || o.Device != ""
+	servesNoHTTP := !h.cfg.authenticates()
 	c.staysOnNode = !asConn && !servesNoHTTP
 	c.initDelivery()
 	c.out.HasDevice = o.Device != ""
@@ -351,7 +352,8 @@ func (s *Subscription) take(ctx context.Context) ([]*sock.Frame, error) {
 // step applies the first waiting frame and reports whether it is an event.
 func (s *Subscription) step() (e Event, ok bool, err error) {
 	f, data, err := frame.Decode(s.frames[0].Payload())
-	s.frames[0], s.frames = nil, s.frames[1:]
+	s.frames[0] = nil
+	s.frames = s.frames[1:]
 	if err != nil || f.Type == frame.Presence {
 		return e, false, err
 	}
@@ -369,7 +371,8 @@ func (s *Subscription) step() (e Event, ok bool, err error) {
 	e.Topic = s.topic
 	e.Position = Position{Epoch: f.Epoch, Offset: f.Offset}
 	if f.Type == frame.Subscribed || f.Type == frame.Gap {
-		e.Gap, e.Filled = cmp.Or(f.Reason, "unknown"), f.Filled
+		e.Gap = cmp.Or(f.Reason, "unknown")
+		e.Filled = f.Filled
 	} else {
 		e.ID = f.ID
 		e.Data = data

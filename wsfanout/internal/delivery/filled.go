@@ -76,7 +76,8 @@ func (f *filledSet) add(messages []Message, before, after uint64) {
 
 // cover marks the records with this ID, up to an offset, as repeats. Call add first.
 func (f *filledSet) cover(id string, offset uint64) {
-	f.upTo[id], f.end = max(f.upTo[id], offset), max(f.end, offset)
+	f.upTo[id] = max(f.upTo[id], offset)
+	f.end = max(f.end, offset)
 }
 
 // highestOffset returns the highest offset that a fill can have read, or 0. The set may be nil.

@@ -76,7 +76,8 @@ func (d *Delivery) prepareLocked(t *Topic, rec *wire.Record) *preparedFrame {
 	for len(cache.order) > 1 && (cache.bytes > maxCachedBytes || len(cache.order) > maxCachedFrames) {
 		cache.bytes -= cache.frames[cache.order[0]].frame.Len()
 		delete(cache.frames, cache.order[0])
-		cache.order[0], cache.order = frameKey{}, cache.order[1:]
+		cache.order[0] = frameKey{}
+		cache.order = cache.order[1:]
 	}
 	return p
 }
@@ -114,7 +115,8 @@ func (d *Delivery) encodeLocked(t *Topic, rec *wire.Record) *preparedFrame {
 // epochText returns epoch.String without allocating for each message.
 func (t *Topic) epochText(epoch cursor.Term) string {
 	if epoch != t.epoch {
-		t.epoch, t.epochString = epoch, epoch.String()
+		t.epoch = epoch
+		t.epochString = epoch.String()
 	}
 	return t.epochString
 }

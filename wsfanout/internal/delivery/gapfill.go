@@ -154,7 +154,8 @@ func (d *Delivery) fillGaps(ctx context.Context, q *fillQueue) {
 func (d *Delivery) nextFillLocked(q *fillQueue) *pendingFill {
 	for len(q.waiting) > 0 {
 		p := q.waiting[0]
-		q.waiting[0], q.waiting = nil, q.waiting[1:]
+		q.waiting[0] = nil
+		q.waiting = q.waiting[1:]
 		if d.attached[p.id] != p.sub {
 			continue
 		}

@@ -238,7 +238,8 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 		c.Sock.Send(sock.Text(frame.Marshal(f)))
 	default:
 		f.Kind = frame.Lost
-		f.Reason, f.After = a.Reason, s.lastMessageID()
+		f.Reason = a.Reason
+		f.After = s.lastMessageID()
 		d.reportGapLocked(s, f, a.Start)
 		if s.state == stateFilling {
 			return

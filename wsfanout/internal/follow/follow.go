@@ -104,7 +104,8 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 
 	// Until all fills have arrived, a resume must start before the gap.
 	if f.Fills > 0 {
-		t.beforeGap, t.fills = t.Cursor().Clone(), f.Fills
+		t.beforeGap = t.Cursor().Clone()
+		t.fills = f.Fills
 	}
 
 	// Move the cursor.

@@ -24,7 +24,8 @@ func ReadCosts(t *testing.T, start func() *wsfanouttest.Server, sent func() int,
 
 	for _, missed := range []int{2, 30} {
 		t.Run(fmt.Sprint("resume ", missed), func(t *testing.T) {
-			s, before := start(), sent()
+			s := start()
+			before := sent()
 			l := wsfanouttest.ListenWith(t, client.Config{
 				URLs:    []string{s.URL + "?user=ann"},
 				Cursors: map[string]string{"room": at[total-1-missed].Position.Cursor()},
@@ -43,7 +44,8 @@ func ReadCosts(t *testing.T, start func() *wsfanouttest.Server, sent func() int,
 		198: {Limit: 3, Newest: true},
 	} {
 		t.Run(fmt.Sprint("page ", first), func(t *testing.T) {
-			s, before := start(), sent()
+			s := start()
+			before := sent()
 			page, err := s.Hub.History(ctx, "room", &o)
 			require.NoError(t, err)
 			require.Len(t, page.Messages, 3)

@@ -45,7 +45,8 @@ func (e *end) err() error {
 func newPair(a, b net.Addr) (*Conn, *Conn) {
 	ab := &stream{size: 256 << 10}
 	ba := &stream{size: 256 << 10}
-	ab.changed.L, ba.changed.L = &ab.mu, &ba.mu
+	ab.changed.L = &ab.mu
+	ba.changed.L = &ba.mu
 	return &Conn{a, b, ba, ab}, &Conn{b, a, ab, ba}
 }
 

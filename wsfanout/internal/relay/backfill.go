@@ -88,7 +88,8 @@ func (t *topic) backfill(from uint64) {
 	b := &t.older
 	b.until = t.shard.now + backfillTTL
 	if t.lastGoodRead == t.readsStarted && t.shard.now >= b.nextTry {
-		b.tries, b.nextTry = b.tries+1, t.shard.now+backfillTryInterval
+		b.tries = b.tries+1
+		b.nextTry = t.shard.now+backfillTryInterval
 	}
 
 	t.startRead(t.readFrom(from, 0), func(l *Log) {
@@ -111,7 +112,8 @@ func (t *topic) backfill(from uint64) {
 		// keep, it would need another read for each part. A log that is too large is therefore cut
 		// here, and its tries are used up.
 		if limit := t.maxBackfill(); t.bytes > limit {
-			b.tries, b.lastRead = maxBackfillTries, t.lastGoodRead
+			b.tries = maxBackfillTries
+			b.lastRead = t.lastGoodRead
 			t.trim(func() bool { return t.bytes > limit })
 		}
 	})

@@ -37,7 +37,8 @@ func (t *topic) openFeed() {
 			t.retryLater()
 			return
 		}
-		t.feed, t.limits = feedOpen, r.Limits
+		t.feed = feedOpen
+		t.limits = r.Limits
 		t.read()
 	})
 }
@@ -157,7 +158,9 @@ func (t *topic) applyLog(l *Log) {
 		if t.shard.cfg.Sequenced {
 			after = max(2, min(t.lastNumber+1, l.Newest)) - 2
 		}
-		t.lastNumber, t.highestNumber, t.storeID = after, 0, l.ID
+		t.lastNumber = after
+		t.highestNumber = 0
+		t.storeID = l.ID
 		t.storeReplaced = true
 		t.read()
 		return
@@ -217,7 +220,9 @@ func (t *topic) applyLog(l *Log) {
 	from := t.last()
 	first := !t.loaded
 	t.reset()
-	t.loaded, t.storeReplaced, t.storeID = true, false, l.ID
+	t.loaded = true
+	t.storeReplaced = false
+	t.storeID = l.ID
 	t.muted = nil
 
 	t.base = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}

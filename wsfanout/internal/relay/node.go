@@ -179,7 +179,8 @@ func (n *Node) ShardOf(topic string) *Shard { return &n.shards[n.cfg.ShardOf(top
 func (n *Node) Take() (o home.Output) {
 	for i := range n.shards {
 		s := &n.shards[i]
-		o.Acks, o.Events = append(o.Acks, s.out.Acks...), append(o.Events, s.out.Events...)
+		o.Acks = append(o.Acks, s.out.Acks...)
+		o.Events = append(o.Events, s.out.Events...)
 		s.Reset()
 	}
 	return o

@@ -12,7 +12,9 @@ var Oldest = home.Position{Epoch: home.Term{Node: "-"}}
 // The records bypass the ring, so live entries do not wait for them. If the result is not a plain
 // run of messages, the client waits for a backfill instead.
 func (t *topic) readPage(id home.ClientID, c *client) bool {
-	w, pos, end := c.window, c.cursor.Pos, t.last().Offset
+	w := c.window
+	pos := c.cursor.Pos
+	end := t.last().Offset
 	if !t.takesSpans || w == (wire.Window{}) || (w.Newest && pos != Oldest && w.Before == 0) {
 		return false
 	}
@@ -41,7 +43,8 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 		if len(recs) == 0 || (pos != Oldest && recs[0].Epoch != pos.Epoch) ||
 			recs[0].Offset < from || recs[0].Offset > max(from, t.base.Offset) {
 			// Without its window, the client does not come back to readPage.
-			c.window, t.waiting = wire.Window{}, append(t.waiting, id)
+			c.window = wire.Window{}
+			t.waiting = append(t.waiting, id)
 			t.serve()
 			return
 		}

@@ -155,7 +155,8 @@ func (w *writer) advance(t *topic) {
 		w.tailKnown = false // a log may have begun and been discarded since
 	}
 
-	w.inFlight, w.lastRequest = true, s.now
+	w.inFlight = true
+	w.lastRequest = s.now
 	w.batchTarget = 0
 	if !w.tailKnown {
 		s.request(Request{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.onTail(t, r) })
@@ -205,7 +206,11 @@ func (w *writer) onTail(t *topic, r *Result) {
 	l := &r.Log
 	before := w.tailPos
 	readAgain := t.shard.now-w.tailReadAt < t.shard.cfg.Linger/4
-	w.tailKnown, w.tailNumber, w.storeID, w.oldest, w.tailReadAt = true, 0, l.ID, l.Oldest, t.shard.now
+	w.tailKnown = true
+	w.tailNumber = 0
+	w.storeID = l.ID
+	w.oldest = l.Oldest
+	w.tailReadAt = t.shard.now
 	w.tailPos = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
 
 	if k := len(l.Entries); k > 0 {
@@ -216,7 +221,8 @@ func (w *writer) onTail(t *topic, r *Result) {
 			return
 		}
 
-		w.tailNumber, w.tailPos = l.Entries[k-1].Number, rec.Position
+		w.tailNumber = l.Entries[k-1].Number
+		w.tailPos = rec.Position
 
 		// Other hubs have appended a few entries since a recent read. Following the topic is then
 		// cheaper than reading its tail before each append.

@@ -36,7 +36,8 @@ func (t *topic) rewound(c *home.Cursor) (shown uint64, ok bool) {
 
 	// The client's last record and the ring's have the same position. A different ID proves that
 	// the position was reused, unless the ring's record may have been withheld from the client.
-	r, withheld := t.after(seen.Offset - 1)[0], t.shard.cfg.Withheld
+	r := t.after(seen.Offset - 1)[0]
+	withheld := t.shard.cfg.Withheld
 	return seen.Offset, r.ID != c.Last && withheld != nil && !withheld(r.Data)
 }
 
@@ -48,7 +49,8 @@ func (t *topic) answerRewound(a *home.Answer, from home.Position, shown uint64) 
 	a.From = from
 
 	if shown <= a.Start.Offset {
-		a.Start.Offset, a.Records = shown, slices.Clone(t.after(shown))
+		a.Start.Offset = shown
+		a.Records = slices.Clone(t.after(shown))
 		return
 	}
 

@@ -48,7 +48,9 @@ func decodeSequenced(e Entry, likely string) (*home.Record, error) {
 	}
 	r := &home.Record{Kind: wire.Data, Position: home.Position{Epoch: home.Term{Node: likely}, Offset: e.Number}}
 	if !isMessage {
-		r.Kind, r.ID, r.Data = wire.Gap, likely, []byte(home.ReasonUnverified)
+		r.Kind = wire.Gap
+		r.ID = likely
+		r.Data = []byte(home.ReasonUnverified)
 		return r, nil
 	}
 
@@ -78,11 +80,14 @@ func (w *writer) appendSequenced(t *topic) {
 			b.IDTTL = chosenIDTTL
 		}
 		data := append(make([]byte, 0, 3+len(p.ID)+len(p.Data)), sequencedMark)
-		b.IDs, b.Data = append(b.IDs, p.ID), append(b.Data, append(appendText(data, p.ID), p.Data...))
+		b.IDs = append(b.IDs, p.ID)
+		b.Data = append(b.Data, append(appendText(data, p.ID), p.Data...))
 	}
 
 	// tailKnown only keeps the topic for Config.Linger, which saves creating it again.
-	w.inFlight, w.tailKnown, w.lastRequest = true, true, t.shard.now
+	w.inFlight = true
+	w.tailKnown = true
+	w.lastRequest = t.shard.now
 	t.shard.request(Request{Kind: Append, Topic: t.name, Batch: b}, func(r *Result) {
 		w.inFlight = false
 		if r.Err != nil {

@@ -47,7 +47,10 @@ func (s *Shard) Index() int { return s.index }
 func (s *Shard) Output() *home.Output { return &s.out }
 
 // Reset discards the output and reuses its memory.
-func (s *Shard) Reset() { s.out.Acks, s.out.Events = reuse(s.out.Acks), reuse(s.out.Events) }
+func (s *Shard) Reset() {
+	s.out.Acks = reuse(s.out.Acks)
+	s.out.Events = reuse(s.out.Events)
+}
 
 // NeedsEviction always reports false, because a topic enforces the budget when it grows.
 func (s *Shard) NeedsEviction() bool { return false }

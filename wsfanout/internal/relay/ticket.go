@@ -94,9 +94,11 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 	}
 
 	d := decoder{b: data[1:]}
-	hub, name := d.text(), d.text()
+	hub := d.text()
+	name := d.text()
 	k := ticket{serial: d.number(), value: d.number(), expires: s.now + ticketTTL}
-	log, number := d.text(), d.number()
+	log := d.text()
+	number := d.number()
 	at := home.Position{Epoch: home.Term{N: d.number(), Node: d.text()}, Offset: d.number()}
 
 	ts := &s.peerTickets
@@ -132,7 +134,8 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 func (w *writer) sendTicket(t *topic, value uint64) {
 	s := t.shard
 	s.peerTickets.lastSerial++
-	w.ticket.value, w.ticket.announced = value, s.now
+	w.ticket.value = value
+	w.ticket.announced = s.now
 
 	number := w.tailNumber
 	if !w.tailKnown {

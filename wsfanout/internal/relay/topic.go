@@ -129,7 +129,8 @@ func (n *Node) Detach(now time.Duration, id home.ClientID, name string) {
 	delete(t.clients, id)
 	delete(t.muted, id)
 	is := func(x home.ClientID) bool { return x == id }
-	t.waiting, t.joined = slices.DeleteFunc(t.waiting, is), slices.DeleteFunc(t.joined, is)
+	t.waiting = slices.DeleteFunc(t.waiting, is)
+	t.joined = slices.DeleteFunc(t.joined, is)
 
 	if len(t.clients) == 0 {
 		t.closeAt = s.now + s.cfg.Linger
@@ -238,13 +239,16 @@ func (t *topic) trim(more func() bool) {
 		t.bytes -= size
 		t.shard.node.bytes.Add(int64(-size))
 		t.records[0] = nil
-		t.base, t.records, t.arrivals = r.Position, t.records[1:], t.arrivals[1:]
+		t.base = r.Position
+		t.records = t.records[1:]
+		t.arrivals = t.arrivals[1:]
 		dropped++
 	}
 
 	if dropped > 0 && cap(t.records) > 64 && len(t.records) < cap(t.records)/4 {
 		// Move to smaller arrays, so that the large ones can be freed.
-		t.records, t.arrivals = slices.Clone(t.records), slices.Clone(t.arrivals)
+		t.records = slices.Clone(t.records)
+		t.arrivals = slices.Clone(t.arrivals)
 	}
 }
 
@@ -294,22 +298,30 @@ func (t *topic) serve() {
 			a.Records = slices.Clone(t.after(a.Start.Offset))
 		case !endOnly && t.needsBackfill(c):
 			if !t.readPage(id, c) {
-				stillWaiting, backfillFrom = append(stillWaiting, id), append(backfillFrom, t.backfillStart(pos))
+				stillWaiting = append(stillWaiting, id)
+				backfillFrom = append(backfillFrom, t.backfillStart(pos))
 			}
 			continue
 		case c.firstRead > t.lastGoodRead:
 			stillWaiting = append(stillWaiting, id)
 			continue
 		case endOnly:
-			a.Kind, a.From, a.Reason = home.Gapped, pos, gapReason(pos, a.Start)
+			a.Kind = home.Gapped
+			a.From = pos
+			a.Reason = gapReason(pos, a.Start)
 		case rewound:
 			t.answerRewound(a, pos, shown)
 		default:
 			t.shard.stats.Gaps++
-			a.Kind, a.From, a.Start, a.Records = home.Gapped, c.cursor.Pos, t.base, slices.Clone(t.records)
+			a.Kind = home.Gapped
+			a.From = c.cursor.Pos
+			a.Start = t.base
+			a.Records = slices.Clone(t.records)
 			a.Reason = gapReason(a.From, a.Start)
 			if n := countPassed(a.Records, pos); n > 0 && t.shard.cfg.Sequenced {
-				a.Reason, a.Start, a.Records = home.ReasonFork, a.Records[n-1].Position, a.Records[n:]
+				a.Reason = home.ReasonFork
+				a.Start = a.Records[n-1].Position
+				a.Records = a.Records[n:]
 			}
 		}
 

@@ -47,7 +47,8 @@ func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string, 
 		return nil, ErrMalformed
 	}
 
-	s.reader.ws, s.subprotocol = ws, strings.Clone(ws.Subprotocol())
+	s.reader.ws = ws
+	s.subprotocol = strings.Clone(ws.Subprotocol())
 	s.deflate = strings.Contains(w.Header().Get(extensionsHeader), "server_no_context_takeover")
 	ws.SetReadLimit(p.cfg.ReadLimit)
 

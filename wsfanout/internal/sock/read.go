@@ -34,7 +34,9 @@ func (s *Socket) detach() {
 		return
 	}
 
-	s.reader, r.conn.Conn, r.conn.s = nil, nil, nil
+	s.reader = nil
+	r.conn.Conn = nil
+	r.conn.s = nil
 	select {
 	case s.pool.readers <- r:
 	default:
@@ -51,7 +53,9 @@ func (s *Socket) attach() *reader {
 		default:
 			r = s.pool.newReader()
 		}
-		s.reader, r.conn.Conn, r.conn.s = r, s.nc, s
+		s.reader = r
+		r.conn.Conn = s.nc
+		r.conn.s = s
 	}
 	return s.reader
 }

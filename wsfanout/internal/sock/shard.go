@@ -90,7 +90,8 @@ func (h *shard) push(s *Socket, l Lane, needsList bool) (buf []*Frame) {
 	h.lanes[l] = append(h.lanes[l], s)
 	first := len(h.lanes[l]) == 1
 	if n := len(h.sharedLists); needsList && n > 0 {
-		buf, h.sharedLists = h.sharedLists[n-1], h.sharedLists[:n-1]
+		buf = h.sharedLists[n-1]
+		h.sharedLists = h.sharedLists[:n-1]
 	}
 	h.mu.Unlock()
 
@@ -146,7 +147,8 @@ func (h *shard) take() {
 	defer h.mu.Unlock()
 	for l := range h.lanes {
 		if h.next[l] == len(h.taken[l]) && (Lane(l) == Direct || !h.delayBulkLocked()) {
-			h.taken[l], h.lanes[l], h.next[l] = h.lanes[l], h.taken[l][:0], 0
+			h.taken[l], h.lanes[l] = h.lanes[l], h.taken[l][:0]
+			h.next[l] = 0
 		}
 	}
 
@@ -196,7 +198,8 @@ func (h *shard) getList() []*Frame {
 		return make([]*Frame, 0, 8)
 	}
 	b := h.spareLists[n-1]
-	h.spareLists[n-1], h.spareLists = nil, h.spareLists[:n-1]
+	h.spareLists[n-1] = nil
+	h.spareLists = h.spareLists[:n-1]
 	return b
 }
 

@@ -307,7 +307,8 @@ func (d *decoder) record() *Record { return d.recordInto(new(Record)) }
 func (d *decoder) recordInto(r *Record) *Record {
 	*r = Record{Position: d.position(), Kind: Kind(d.byte()), ID: d.text(), Data: d.bytes()}
 	if d.v2 {
-		r.Keep, r.Age = d.retention(), d.duration()
+		r.Keep = d.retention()
+		r.Age = d.duration()
 	}
 	if r.Kind > Ephemeral || len(r.ID) > math.MaxUint16 {
 		d.fail()

@@ -114,9 +114,14 @@ func (r *topicReader) next(d *decoder) *Topic {
 	t := &r.t
 	r.records.Reset()
 
-	t.Name, t.Start, t.FloorEpoch, t.Base = d.topic(), d.position(), d.term(), d.position()
-	t.Tail, t.Older = d.bool(), d.bool()
-	t.Marks, t.Records = t.Marks[:0], t.Records[:0]
+	t.Name = d.topic()
+	t.Start = d.position()
+	t.FloorEpoch = d.term()
+	t.Base = d.position()
+	t.Tail = d.bool()
+	t.Older = d.bool()
+	t.Marks = t.Marks[:0]
+	t.Records = t.Records[:0]
 
 	for n := d.int(); n > 0 && !d.bad; n-- {
 		t.Marks = append(t.Marks, d.position())
@@ -127,7 +132,8 @@ func (r *topicReader) next(d *decoder) *Topic {
 
 	t.Committed = d.uint()
 	if d.v2 {
-		t.Keep, t.Idle = d.retention(), d.duration()
+		t.Keep = d.retention()
+		t.Idle = d.duration()
 	}
 	return t
 }
@@ -156,7 +162,8 @@ func (l *IDList) Append(id ID) {
 		epoch--
 	}
 	if epoch < 0 {
-		epoch, l.Epochs = len(l.Epochs), append(l.Epochs, id.At.Epoch)
+		epoch = len(l.Epochs)
+		l.Epochs = append(l.Epochs, id.At.Epoch)
 	}
 
 	e := encoder{b: l.Data}
@@ -172,9 +179,11 @@ func (l *IDList) Append(id ID) {
 // is malformed. The entry's strings point into Data.
 func (l *IDList) At(i int) (id ID, next int) {
 	d := decoder{b: l.Data[i:], borrow: true}
-	id.Topic, id.ID = d.text(), d.text()
+	id.Topic = d.text()
+	id.ID = d.text()
 	epoch := d.uint()
-	id.At.Offset, id.Time = d.uint(), d.duration()
+	id.At.Offset = d.uint()
+	id.Time = d.duration()
 	if d.bad || epoch >= uint64(len(l.Epochs)) {
 		return ID{}, -1
 	}
@@ -309,7 +318,8 @@ func (d *decoder) copy() *Copy {
 
 	c.Topics = TopicList{d.int(), d.bytes()}
 	c.IDs = IDList{Clock: d.duration(), Epochs: listOf(d, d.term), Data: d.bytes()}
-	c.Parent, c.ParentLength = d.term(), d.uint()
+	c.Parent = d.term()
+	c.ParentLength = d.uint()
 	c.Sessions = listOf(d, func() Session {
 		return Session{
 			Origin: d.symbol(),

@@ -178,7 +178,11 @@ func (d *Decoder) message(t tag, p Header) Message {
 		m := d.pool.Pubs.New()
 		*m = Pub{Header: p, Topic: d.topic(), ID: d.text(), Data: d.bytes(), Ephemeral: d.bool()}
 		if d.v2 {
-			m.Keep, m.Seq, m.After, m.Oldest, m.Generated = d.retention(), d.uint(), d.uint(), d.uint(), d.bool()
+			m.Keep = d.retention()
+			m.Seq = d.uint()
+			m.After = d.uint()
+			m.Oldest = d.uint()
+			m.Generated = d.bool()
 		}
 		m.Direct = d.v3 && d.bool()
 		if len(m.ID) > MaxID {
@@ -193,7 +197,9 @@ func (d *Decoder) message(t tag, p Header) Message {
 		m := d.pool.Reps.New()
 		*m = Rep{Header: p, Term: d.term(), Topic: d.topic(), Prev: d.position(), Record: d.recordInto(d.pool.Records.New())}
 		if d.v2 {
-			m.Origin, m.Seq, m.Oldest = d.symbol(), d.uint(), d.uint()
+			m.Origin = d.symbol()
+			m.Seq = d.uint()
+			m.Oldest = d.uint()
 		}
 		if d.v3 && d.bool() {
 			m.AckTo = d.symbol()
@@ -203,7 +209,8 @@ func (d *Decoder) message(t tag, p Header) Message {
 		m := d.pool.RepAcks.New()
 		*m = RepAck{Header: p, Term: d.term(), Topic: d.topic(), Offset: d.uint()}
 		if d.v3 {
-			m.Delivered, m.Acked = d.bool(), d.bool()
+			m.Delivered = d.bool()
+			m.Acked = d.bool()
 		}
 		return m
 	case tagSub:
@@ -215,7 +222,10 @@ func (d *Decoder) message(t tag, p Header) Message {
 		if m.Answer < Fresh || m.Answer > GapAnswer {
 			d.fail()
 		}
-		m.Reason, m.Start, m.Records, m.ReplayOnly = d.text(), d.position(), d.records(), d.bool()
+		m.Reason = d.text()
+		m.Start = d.position()
+		m.Records = d.records()
+		m.ReplayOnly = d.bool()
 		if d.v4 {
 			m.Current = d.term()
 		}
@@ -231,10 +241,13 @@ func (d *Decoder) message(t tag, p Header) Message {
 	case tagReturn:
 		m := &Return{Header: p, Term: d.term(), Tips: listOf(&d.decoder, d.tip)}
 		if d.v2 {
-			m.Own, m.CopyTerm, m.Length = int(d.upTo(uint64(len(m.Tips)))), d.term(), d.uint()
+			m.Own = int(d.upTo(uint64(len(m.Tips))))
+			m.CopyTerm = d.term()
+			m.Length = d.uint()
 		}
 		if d.v3 {
-			m.Unsure, m.Delegated = int(d.upTo(uint64(len(m.Tips)-m.Own))), d.term()
+			m.Unsure = int(d.upTo(uint64(len(m.Tips)-m.Own)))
+			m.Delegated = d.term()
 		}
 		return m
 	case tagReturnOK:

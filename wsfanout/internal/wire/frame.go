@@ -125,7 +125,9 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 
 	d.b = frame[1:]
 	d.bad = false
-	d.v2, d.v3, d.v4 = frame[0] >= byte(V2), frame[0] >= byte(V3), frame[0] >= byte(V4)
+	d.v2 = frame[0] >= byte(V2)
+	d.v3 = frame[0] >= byte(V3)
+	d.v4 = frame[0] >= byte(V4)
 
 	for len(d.b) > 0 {
 		var m Message
@@ -155,7 +157,9 @@ func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 func (d *Decoder) Reset() {
 	clear(d.messages)
 	clear(d.symbols)
-	d.b, d.messages, d.symbols = nil, d.messages[:0], d.symbols[:0]
+	d.b = nil
+	d.messages = d.messages[:0]
+	d.symbols = d.symbols[:0]
 	d.pool.Reset()
 }
 

@@ -59,8 +59,10 @@ func (t *topic) needsBackfill(c *client) bool {
 		return false
 	}
 
-	return t.base.Offset > b.discarded && c.firstRead > b.lastRead &&
-		(pos.Offset < t.base.Offset || pos.Epoch != t.base.Epoch)
+	brokerMayHaveMore := t.base.Offset > b.discarded
+	notReadForClient := c.firstRead > b.lastRead
+	mayBeBeforeRing := pos.Offset < t.base.Offset || pos.Epoch != t.base.Epoch
+	return brokerMayHaveMore && notReadForClient && mayBeBeforeRing
 }
 
 // backfillStart returns the offset from which to read for a client. The record at the client's
@@ -88,8 +90,8 @@ func (t *topic) backfill(from uint64) {
 	b := &t.older
 	b.until = t.shard.now + backfillTTL
 	if t.lastGoodRead == t.readsStarted && t.shard.now >= b.nextTry {
-		b.tries = b.tries+1
-		b.nextTry = t.shard.now+backfillTryInterval
+		b.tries = b.tries + 1
+		b.nextTry = t.shard.now + backfillTryInterval
 	}
 
 	t.startRead(t.readFrom(from, 0), func(l *Log) {

@@ -166,11 +166,25 @@ func (t *topic) applyLog(l *Log) {
 		return
 	}
 
-	// Decode the new entries, and keep the last run of them that has no hole.
 	partial := t.lastNumber > 0
+	run := t.decodeNew(l.Entries)
+	if !t.loaded || !t.continueRing(l, run, partial) {
+		t.restartRing(l, run)
+	}
+}
+
+// A recordRun is a sequence of records without a hole.
+type recordRun struct {
+	records     []*home.Record
+	floor       uint64 // from the entry of records[0]
+	firstNumber uint64 // the number of that entry
+}
+
+// decodeNew advances t.lastNumber past the entries, and returns the last run of the new ones.
+func (t *topic) decodeNew(entries []Entry) recordRun {
 	var recs []*home.Record
 	var floor, firstNumber uint64 // of recs[0]
-	for _, e := range l.Entries {
+	for _, e := range entries {
 		if e.Number <= t.lastNumber {
 			continue
 		}
@@ -192,31 +206,48 @@ func (t *topic) applyLog(l *Log) {
 		recs = append(recs, r)
 	}
 
-	// Continue the ring if that is possible.
+	return recordRun{records: recs, floor: floor, firstNumber: firstNumber}
+}
+
+// continueRing applies the result of a read to a loaded ring, or starts another read. It returns
+// false if the ring must restart instead. partial says that the read began within the log.
+func (t *topic) continueRing(l *Log, run recordRun, partial bool) bool {
+	recs := run.records
+	if t.storeReplaced {
+		if t.shard.cfg.Sequenced && t.rejoin(recs) {
+			return true
+		}
+		if partial {
+			// The read has skipped the start of the new store's log, which is needed after all.
+			t.lastNumber = 0
+			t.read()
+			return true
+		}
+		return false
+	}
+
 	switch {
-	case t.loaded && t.storeReplaced && t.shard.cfg.Sequenced && t.rejoin(recs):
-		return
-	case t.loaded && t.storeReplaced && partial:
-		// The read has skipped the start of the new store's log, which is needed after all.
-		t.lastNumber = 0
-		t.read()
-		return
-	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.last().Offset > 0:
+	case len(recs) == 0 && t.last().Offset > 0:
 		// There is nothing new.
-		return
-	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.base.Epoch.N+1 >= l.Oldest:
+		return true
+	case len(recs) == 0 && t.base.Epoch.N+1 >= l.Oldest:
 		// The topic is still empty. The broker has discarded nothing that is newer than the
 		// position, so no log can have come and gone, and the position moves to the present.
 		t.base.Epoch.N = l.Newest
 		t.floor = l.Oldest
-		return
-	case t.loaded && !t.storeReplaced && len(recs) > 0 && t.acceptNext(recs[0], floor, firstNumber):
+		return true
+	case len(recs) > 0 && t.acceptNext(recs[0], run.floor, run.firstNumber):
 		t.append(recs)
 		t.deliver(recs, nil)
-		return
+		return true
 	}
+	return false
+}
 
-	// The ring starts here, or starts again after a gap.
+// restartRing replaces the ring with the result of a read. If the ring was loaded, its clients get a
+// gap.
+func (t *topic) restartRing(l *Log, run recordRun) {
+	recs := run.records
 	from := t.last()
 	first := !t.loaded
 	t.reset()
@@ -229,8 +260,8 @@ func (t *topic) applyLog(l *Log) {
 	t.floor = l.Oldest
 	if len(recs) > 0 {
 		t.base = home.Position{Epoch: recs[0].Epoch, Offset: recs[0].Offset - 1}
-		t.floor = floor
-		t.firstNumber = firstNumber
+		t.floor = run.floor
+		t.firstNumber = run.firstNumber
 	}
 
 	start := t.base
@@ -316,8 +347,7 @@ func (t *topic) recheck() {
 // entry it reads the log.
 func (t *topic) applyLive(e Entry) {
 	t.highestNumber = max(t.highestNumber, e.Number)
-	switch {
-	case t.reading || !t.loaded:
+	if t.reading || !t.loaded {
 		if len(t.buffered) < maxBuffered {
 			t.buffered = append(t.buffered, e)
 		}
@@ -325,11 +355,13 @@ func (t *topic) applyLive(e Entry) {
 	}
 
 	r, floor, err := t.decode(e)
-	switch {
-	case e.Number <= t.lastNumber && err == nil && r.Epoch == t.last().Epoch && r.Offset <= t.last().Offset:
-		// The entry is a duplicate.
-		return
-	case e.Number <= t.lastNumber || err != nil || r.Kind == wire.Gap || t.storeReplaced || !t.acceptNext(r, floor, e.Number):
+	isNew := e.Number > t.lastNumber
+	if !isNew && err == nil && r.Epoch == t.last().Epoch && r.Offset <= t.last().Offset {
+		return // The entry is a duplicate.
+	}
+
+	isNewMessage := isNew && err == nil && r.Kind != wire.Gap
+	if !isNewMessage || t.storeReplaced || !t.acceptNext(r, floor, e.Number) {
 		// There is a hole, or the entry is from another store.
 		t.read()
 		return

@@ -15,7 +15,8 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 	w := c.window
 	pos := c.cursor.Pos
 	end := t.last().Offset
-	if !t.takesSpans || w == (wire.Window{}) || (w.Newest && pos != Oldest && w.Before == 0) {
+	newestAfterCursor := w.Newest && pos != Oldest && w.Before == 0
+	if !t.takesSpans || w == (wire.Window{}) || newestAfterCursor {
 		return false
 	}
 
@@ -40,8 +41,7 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 		}
 
 		recs := t.decodePage(r)
-		if len(recs) == 0 || (pos != Oldest && recs[0].Epoch != pos.Epoch) ||
-			recs[0].Offset < from || recs[0].Offset > max(from, t.base.Offset) {
+		if len(recs) == 0 || !t.beginsPage(recs[0], pos, from) {
 			// Without its window, the client does not come back to readPage.
 			c.window = wire.Window{}
 			t.waiting = append(t.waiting, id)
@@ -61,6 +61,15 @@ func (t *topic) readPage(id home.ClientID, c *client) bool {
 	return true
 }
 
+// beginsPage reports whether first may begin the page that was requested from an offset on, for a
+// client at pos. The page may begin later than requested, but only before the ring.
+func (t *topic) beginsPage(first *home.Record, pos home.Position, from uint64) bool {
+	if pos != Oldest && first.Epoch != pos.Epoch {
+		return false
+	}
+	return from <= first.Offset && first.Offset <= max(from, t.base.Offset)
+}
+
 // decodePage returns the records of a result if they are consecutive messages that fit in memory.
 func (t *topic) decodePage(r *Result) (recs []*home.Record) {
 	if r.Err != nil || r.Log.ID != t.storeID {
@@ -70,7 +79,10 @@ func (t *topic) decodePage(r *Result) (recs []*home.Record) {
 	for i, e := range r.Log.Entries {
 		rec, _, err := t.decode(e)
 		room -= len(e.Data)
-		if err != nil || room < 0 || rec.Kind != wire.Data || (i > 0 && !follows(recs[i-1].Position, rec)) {
+		if err != nil || room < 0 || rec.Kind != wire.Data {
+			return nil
+		}
+		if i > 0 && !follows(recs[i-1].Position, rec) {
 			return nil
 		}
 		recs = append(recs, rec)

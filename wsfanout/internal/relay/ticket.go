@@ -120,7 +120,8 @@ func (s *Shard) Turn(now time.Duration, data []byte) {
 		return
 	}
 	w := &t.writer
-	if number > 0 && (!w.tailKnown || (w.storeID == log && number > w.tailNumber)) {
+	laterThanTail := w.storeID == log && number > w.tailNumber
+	if number > 0 && (!w.tailKnown || laterThanTail) {
 		w.tailKnown = true
 		w.storeID = log
 		w.tailNumber = number
@@ -164,7 +165,8 @@ func (w *writer) hasTurn(t *topic) bool {
 	// The lowest ticket writes, and the hub's ID breaks a tie.
 	own := w.ticket.value
 	for hub, k := range s.peerTickets.tickets[t.name] {
-		if k.value > 0 && (k.value < own || (k.value == own && hub < s.cfg.ID)) {
+		ahead := k.value < own || (k.value == own && hub < s.cfg.ID)
+		if k.value > 0 && ahead {
 			return false
 		}
 	}

@@ -187,7 +187,9 @@ func (t *topic) holds(at home.Position) bool {
 		// at.Epoch.N is the broker's newest entry at a moment when the topic was empty. If that is
 		// before the floor, a whole log may have been written and discarded since. If it is after
 		// this log began, the position belongs to a later log.
-		return at.Epoch.Node == t.storeID && at.Epoch.N+1 >= t.floor && (at.Epoch.N <= t.base.Epoch.N || (len(t.records) > 0 && at.Epoch.N < t.firstNumber))
+		notBeforeFloor := at.Epoch.N+1 >= t.floor
+		beforeLogBegan := at.Epoch.N <= t.base.Epoch.N || (len(t.records) > 0 && at.Epoch.N < t.firstNumber)
+		return at.Epoch.Node == t.storeID && notBeforeFloor && beforeLogBegan
 	}
 	return at == t.base
 }

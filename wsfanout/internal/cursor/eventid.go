@@ -143,7 +143,8 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 	for _, t := range id.Topics {
 		start := len(b)
 		c := t.Cursor
-		switch b = append(b, 0); {
+		b = append(b, 0) // the flags
+		switch {
 		case t.ByServer && names:
 			b[start] |= hasName
 			text(t.Name)

@@ -28,8 +28,10 @@ func (p *preparedFrame) skipFrame(topic string, rec *wire.Record) *sock.Frame {
 // Excludes reports whether ExceptUsers or ExceptConns lists the connection.
 func (e *Envelope) Excludes(c *Client) bool {
 	// A Subscription without a user is not one of the anonymous visitors.
-	return (len(e.ExceptUsers) > 0 && slices.Contains(e.ExceptUsers, c.Owner.User()) && c.hasPresence()) ||
-		(len(e.ExceptConns) > 0 && slices.Contains(e.ExceptConns, c.Owner.ID()))
+	if len(e.ExceptUsers) > 0 && slices.Contains(e.ExceptUsers, c.Owner.User()) && c.hasPresence() {
+		return true
+	}
+	return len(e.ExceptConns) > 0 && slices.Contains(e.ExceptConns, c.Owner.ID())
 }
 
 // frameCache caches the frames of retained records, for subscribers that catch up at the same

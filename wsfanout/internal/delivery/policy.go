@@ -135,12 +135,13 @@ func (d *Delivery) conflateLocked(s *Subscriber, records []*wire.Record, lane so
 	for _, rec := range records {
 		p := d.prepareLocked(s.topic, rec)
 		superseded := p != nil && p.env.ConflateKey != "" && newest[p.env.ConflateKey] > rec.Offset && rec.Offset > s.pos.Offset
-		if run > 0 && (!superseded || end.Epoch != rec.Epoch) && !sendSkip() {
+		runEnds := run > 0 && (!superseded || end.Epoch != rec.Epoch)
+		if runEnds && !sendSkip() {
 			return false
 		}
 
 		if superseded {
-			run = run + 1
+			run++
 			end = rec
 			d.Count.Conflated.Add(1)
 			continue

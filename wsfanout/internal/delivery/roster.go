@@ -90,8 +90,10 @@ func (d *Delivery) announceLocked(t *Topic, conns bool, change *sock.Frame) {
 // sendRosterLocked sends the roster, the complete list of a Told topic's users, to a subscriber
 // that lacks it.
 func (d *Delivery) sendRosterLocked(s *Subscriber) {
-	if s.hasRoster || !s.Told() || s.state == stateAttaching || s.conn.Paused() ||
-		s.conn.InProcess {
+	if s.hasRoster || !s.Told() {
+		return
+	}
+	if s.state == stateAttaching || s.conn.Paused() || s.conn.InProcess {
 		return
 	}
 

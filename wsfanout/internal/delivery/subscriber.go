@@ -278,7 +278,9 @@ func spanOf(a *home.Answer) string {
 // deliverLocked delivers an event to one subscriber.
 func (d *Delivery) deliverLocked(s *Subscriber, e *topicEvent, lane sock.Lane) {
 	// A subscriber that has caught up from the ring is past the gap.
-	if g := e.deliver.Gap; g != nil && s.state == stateLive && s.pos == g.From && !d.pageOverGapLocked(s, g.Reason) {
+	g := e.deliver.Gap
+	atGap := g != nil && s.state == stateLive && s.pos == g.From
+	if atGap && !d.pageOverGapLocked(s, g.Reason) {
 		d.reportGapLocked(s, frame.Server{
 			Type:   frame.Gap,
 			Topic:  s.topic.name,

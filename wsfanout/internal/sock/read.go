@@ -118,7 +118,8 @@ func (s *Socket) ReadThenSettle(settle func()) (b []byte, text bool, err error) 
 	c.deferEnd = true
 	s.mu.Unlock()
 
-	if b, text, err = s.Read(); err != nil {
+	b, text, err = s.Read()
+	if err != nil {
 		settle()
 	}
 

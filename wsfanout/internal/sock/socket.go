@@ -318,7 +318,8 @@ func (s *Socket) unlockAndNotify() {
 	if !ended {
 		return
 	}
-	if half, ok := s.nc.(interface{ CloseWrite() error }); peerClosed || !ok || half.CloseWrite() != nil {
+	half, canHalfClose := s.nc.(interface{ CloseWrite() error })
+	if peerClosed || !canHalfClose || half.CloseWrite() != nil {
 		s.nc.Close()
 	}
 }

@@ -34,7 +34,8 @@ func (s *Socket) acceptLocked(f *Frame, l Lane) {
 		return
 	}
 
-	switch f = (*t).Translate(f); {
+	f = (*t).Translate(f)
+	switch {
 	case f == nil:
 	case f.b[0]&0xf == opClose:
 		s.appendCloseLocked(f)

@@ -52,11 +52,14 @@ func (e *encoder) symbol(s string) {
 		if k == 0 {
 			e.nodes = append(e.nodes, s)
 		}
-	} else if k = e.index[s]; k == 0 {
-		if e.index == nil {
-			e.index = map[string]uint64{}
+	} else {
+		k = e.index[s]
+		if k == 0 {
+			if e.index == nil {
+				e.index = map[string]uint64{}
+			}
+			e.index[strings.Clone(s)] = uint64(len(e.index) + 1) // s may be borrowed
 		}
-		e.index[strings.Clone(s)] = uint64(len(e.index) + 1) // s may be borrowed
 	}
 
 	e.uint(k)

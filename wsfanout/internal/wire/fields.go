@@ -143,7 +143,12 @@ func (e *encoder) message(m Message) {
 // message reads the fields of a message. It returns nil for an unknown tag.
 func (d *Decoder) message(t tag, p Header) Message {
 	// The messages that every publish needs point into the frame; see Decoder.Decode.
-	d.borrow = t == tagPub || t == tagPubAck || t == tagRep || t == tagRepAck || t == tagLive
+	switch t {
+	case tagPub, tagPubAck, tagRep, tagRepAck, tagLive:
+		d.borrow = true
+	default:
+		d.borrow = false
+	}
 
 	switch t {
 	case tagPrepare:
@@ -246,7 +251,7 @@ func (d *Decoder) message(t tag, p Header) Message {
 			m.Length = d.uint()
 		}
 		if d.v3 {
-			m.Unsure = int(d.upTo(uint64(len(m.Tips)-m.Own)))
+			m.Unsure = int(d.upTo(uint64(len(m.Tips) - m.Own)))
 			m.Delegated = d.term()
 		}
 		return m

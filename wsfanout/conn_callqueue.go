@@ -66,7 +66,8 @@ func (q *callQueue) next(maxConcurrent int) *call {
 	}
 
 	for i, c := range q.waiting {
-		if overtakes := c.order == orderRefresh && maxConcurrent > 1; !overtakes && q.runningBy[orderSerial] > 0 {
+		overtakes := c.order == orderRefresh && maxConcurrent > 1
+		if !overtakes && q.runningBy[orderSerial] > 0 {
 			break
 		}
 		if c.order != orderConcurrent || q.runningBy[orderConcurrent] < maxConcurrent {

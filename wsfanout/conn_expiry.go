@@ -46,7 +46,8 @@ func (c *Conn) expire(t time.Time) {
 // endRefresh follows each refresh frame. It resumes or closes a connection that has lapsed.
 func (c *Conn) endRefresh() {
 	c.hub.delivery.WithLock(func() {
-		switch c.refreshes.Add(-1); {
+		c.refreshes.Add(-1)
+		switch {
 		case !c.out.Lapsed:
 		case c.Identity().expired():
 			c.sock.Close(closeExpired, refusedExpired.cause)

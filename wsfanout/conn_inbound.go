@@ -250,12 +250,24 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 // attachOrDenyLocked subscribes the connection to an authorized topic, or sends a denied frame.
 func (c *Conn) attachOrDenyLocked(w *wantedTopic, ref uint64) {
 	// The server may have subscribed the connection while Authorize ran.
-	if w.err != nil && (c.out.Subs[w.topic] == nil || !c.subscribedByServer(w.topic) || errors.Is(w.err, errNoHistory)) {
-		code, text := clientVisible(w.err)
-		c.deny(w.topic, ref, code, text)
-	} else if c.pendingAuth.removed[w.topic] && c.out.Subs[w.topic] == nil {
+	subscribed := c.out.Subs[w.topic] != nil
+	if w.err != nil {
+		allowedByServer := subscribed && c.subscribedByServer(w.topic)
+		if !allowedByServer || errors.Is(w.err, errNoHistory) {
+			code, text := clientVisible(w.err)
+			c.deny(w.topic, ref, code, text)
+			return
+		}
+	}
+
+	// A removal during Authorize overrides its result; see pendingAuth.
+	if c.pendingAuth.removed[w.topic] && !subscribed {
 		c.deny(w.topic, ref, frame.Unsubscribed, "unsubscribed by the server")
-	} else if err := c.hub.delivery.AttachForClientLocked(&c.out, w.topic, w.opts.forDelivery(), w.at, w.recent, ref); err != nil {
+		return
+	}
+
+	err := c.hub.delivery.AttachForClientLocked(&c.out, w.topic, w.opts.forDelivery(), w.at, w.recent, ref)
+	if err != nil {
 		c.deny(w.topic, ref, frame.TooManyTopics, err.Error())
 	}
 }

@@ -228,7 +228,9 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 	}
 
 	start := from
-	if limit := uint64(w.Limit); r.proto.mesh == nil && w.Newest && from == unknownPosition && before.IsZero() && end.Offset > limit {
+	limit := uint64(w.Limit)
+	wantsEndOfTopic := w.Newest && from == unknownPosition && before.IsZero()
+	if r.proto.mesh == nil && wantsEndOfTopic && end.Offset > limit {
 		// A broker's log rarely has several epochs, and this node may have cached enough of its end.
 		start = cursor.Position{Epoch: end.Epoch, Offset: end.Offset - limit}
 	}
@@ -253,6 +255,8 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 
 	// More is set only if Limit, and not Before, has left out newer messages.
 	newer := last < len(a.Records) || page.Next.Offset < end.Offset
-	page.More = newer && last > 0 && w.Limit > 0 && !w.Newest && page.Next.Offset+1 != w.Before
+	keepsOldest := w.Limit > 0 && !w.Newest
+	reachedBefore := page.Next.Offset+1 == w.Before
+	page.More = newer && last > 0 && keepsOldest && !reachedBefore
 	return page, envelopes, nil
 }

@@ -29,6 +29,14 @@ type peer struct {
 	takesCommands bool // it handles connsTopic
 }
 
+// ended reports whether the peer is in a final state. The caller holds at least one shard of the
+// protocol lock.
+func (p *peer) ended() bool { return p.left || p.stopped }
+
+// hubIsRunning reports whether the peer is known to run a hub, and is not in a final state. The
+// caller holds the protocol lock.
+func (p *peer) hubIsRunning() bool { return p.runsHub && !p.ended() }
+
 // applyStatusLocked records the state that a control reports for its sender. It returns true if
 // that may have changed the view.
 func (p *peer) applyStatusLocked(c *control) (changed bool) {

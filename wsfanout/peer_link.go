@@ -88,7 +88,7 @@ func (p *peer) push(messages []wire.Message, c *control) {
 
 // reachable reports whether anything may be queued for the peer.
 func (p *peer) reachable() bool {
-	return !p.left && !p.stopped && !p.interrupted && p.env.tasks.ctx != nil && p.id != p.env.self
+	return !p.ended() && !p.interrupted && p.env.tasks.ctx != nil && p.id != p.env.self
 }
 
 // queue is push for the holder of one shard. It first queues any revocations that the peer has not
@@ -307,7 +307,7 @@ func (p *peer) post(ctx context.Context, b []byte) bool {
 	deadline := env.now() + postTimeout
 	for env.transport.Post(ctx, p.id, transportTopic, b) != nil {
 		env.mu.Lock()
-		failed := p.interrupted || p.left || p.stopped || ctx.Err() != nil || env.now() > deadline
+		failed := p.interrupted || p.ended() || ctx.Err() != nil || env.now() > deadline
 		if failed {
 			p.interrupt()
 		}

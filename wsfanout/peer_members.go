@@ -122,7 +122,7 @@ func (ps *peers) otherHubs() (current, older, awaited []string) {
 			continue
 		}
 		switch p := ps.peerLocked(id); {
-		case p.left || p.stopped:
+		case p.ended():
 		case p.takesCommands:
 			current = append(current, id)
 		case p.ackReceivedAt == 0 && ps.now()-p.firstSeen < ps.timeouts.hello:
@@ -145,7 +145,7 @@ func (ps *peers) allReadSequenceNumbers() bool {
 	}
 	return !slices.ContainsFunc(ps.lastAlive, func(id string) bool {
 		p := ps.byID[id]
-		return id != ps.self && p != nil && p.runsHub && !p.left && !p.stopped && p.version() == wire.V1
+		return id != ps.self && p != nil && p.hubIsRunning() && p.version() == wire.V1
 	})
 }
 
@@ -180,7 +180,7 @@ func (ps *peers) viewLocked() home.View {
 			continue
 		}
 		switch p := ps.peerLocked(id); {
-		case p.left || p.stopped:
+		case p.ended():
 		case p.runsHub:
 			v.Alive = append(v.Alive, id)
 		case ps.now()-p.firstSeen < ps.timeouts.hello || home.ParseFate(t.Fate(id)) == home.Suspect:
@@ -280,8 +280,12 @@ func (ps *peers) announceStop(graceful bool) {
 	var peers []*peer
 	ps.viewLocked() // updates lastAlive
 	for _, id := range ps.lastAlive {
+		p := ps.byID[id]
+		if id == ps.self || p == nil || p.ended() {
+			continue
+		}
 		// A member that has been greeted counts on this hub, even if its response has not arrived.
-		if p := ps.byID[id]; id != ps.self && p != nil && !p.left && !p.stopped && (p.runsHub || p.lastHello > 0) {
+		if p.runsHub || p.lastHello > 0 {
 			peers = append(peers, p)
 		}
 	}
@@ -325,19 +329,23 @@ func (ps *peers) greetMembers() (updateView bool) {
 	now := ps.now()
 	for _, id := range t.Alive() {
 		p := ps.peerLocked(id)
-		if id == ps.self || p.left || p.stopped {
+		if id == ps.self || p.ended() {
 			continue
 		}
 
 		updateView = updateView || p.interrupted
+		retryDue := now-p.helloSentAt >= helloRetryInterval
 		if p.runsHub {
-			if (p.ackReceivedAt == 0 && now-p.helloSentAt >= helloRetryInterval) || now-p.helloSentAt >= helloRefreshInterval {
+			refreshDue := now-p.helloSentAt >= helloRefreshInterval
+			if (p.ackReceivedAt == 0 && retryDue) || refreshDue {
 				ps.greetLocked(p)
 			}
 			continue
 		}
 
-		if p.helloSentAt == -helloRetryInterval || (now-p.firstSeen < ps.timeouts.hello && now-p.helloSentAt >= helloRetryInterval) {
+		neverGreeted := p.helloSentAt == -helloRetryInterval
+		mayStillRespond := now-p.firstSeen < ps.timeouts.hello
+		if neverGreeted || (mayStillRespond && retryDue) {
 			ps.greetLocked(p)
 		}
 		updateView = updateView || now-p.firstSeen < ps.timeouts.hello+4*tickInterval
@@ -355,7 +363,7 @@ type absence struct {
 func (ps *peers) trackAbsencesLocked(before, alive []string) {
 	for id, p := range ps.byID {
 		switch {
-		case !p.runsHub || p.left || p.stopped || id == ps.self:
+		case !p.hubIsRunning() || id == ps.self:
 		case slices.Contains(alive, id):
 			ps.endAbsenceLocked(p)
 		case p.absence == nil && slices.Contains(before, id):

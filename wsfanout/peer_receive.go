@@ -114,7 +114,7 @@ func (pr *protocol) receiveFrame(from string, b []byte) error {
 // dropped.
 func (pr *protocol) ignorePeer(p *peer, err error) {
 	pr.mu.Lock()
-	known := p.stopped || p.left
+	known := p.ended()
 	p.stopped = true
 	pr.mu.Unlock()
 	if !known {
@@ -153,7 +153,9 @@ func (pr *protocol) receiveInShard(now time.Duration, from string, messages []wi
 
 	s := &pr.mu[mesh.Index()]
 	pr.lockShard(s, now)
-	if p := pr.peers.peerOf(s, from); p.runsHub && !p.stopped && !p.interrupted && !p.mayHaveLost && p.absence == nil {
+	p := pr.peers.peerOf(s, from)
+	linkIsIntact := !p.interrupted && !p.mayHaveLost && p.absence == nil
+	if p.runsHub && !p.stopped && linkIsIntact {
 		for ; n < len(messages) && pr.mesh.ShardFor(messages[n]) == mesh; n++ {
 			mesh.Receive(now, from, messages[n])
 		}

@@ -17,7 +17,8 @@ func (p *peer) interrupt() {
 // peer do the same. Both then repeat what the frames may have carried (R24). It must run as an
 // input of the protocol, before the peer's next frame is handled.
 func (ps *peers) resumeLocked(p *peer) {
-	if (!p.interrupted && !p.mayHaveLost) || p.left || p.stopped {
+	needsRepair := p.interrupted || p.mayHaveLost
+	if !needsRepair || p.ended() {
 		return
 	}
 

@@ -126,7 +126,9 @@ func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byt
 
 	e := delivery.Envelope{ExceptUsers: o.ExceptUsers, ExceptConns: o.ExceptConns, ConflateKey: o.ConflateKey, Data: data}
 	raw := e.Encode(generatedIDLen)
-	if b := pb.cfg.Broker; len(raw) > pb.cfg.MaxMessage+64<<10 || (b != nil && len(raw) > b.MaxData()-brokerHeader+1) {
+	b := pb.cfg.Broker
+	tooLargeForHubs := len(raw) > pb.cfg.MaxMessage+64<<10
+	if tooLargeForHubs || (b != nil && len(raw) > b.MaxData()-brokerHeader+1) {
 		return nil, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, len(raw)-len(data))
 	}
 	return raw, nil

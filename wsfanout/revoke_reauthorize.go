@@ -72,7 +72,7 @@ func (r *reauthorizer) pausedLocked() {
 
 	var peers []*peer
 	for _, p := range r.peers.byID {
-		if p.runsHub && !p.left && !p.stopped && slices.Contains(r.peers.lastAlive, p.id) && p.id != r.peers.self {
+		if p.hubIsRunning() && slices.Contains(r.peers.lastAlive, p.id) && p.id != r.peers.self {
 			peers = append(peers, p)
 		}
 	}

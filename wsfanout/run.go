@@ -120,7 +120,9 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 			h.followServing()
 			h.proto.updateView()
 		case <-t.C:
-			if adjusted := h.followLatency(); h.proto.peers.greetMembers() || adjusted {
+			adjusted := h.followLatency()
+			viewMayHaveChanged := h.proto.peers.greetMembers()
+			if viewMayHaveChanged || adjusted {
 				h.proto.updateView()
 			}
 			h.proto.input(func() { h.proto.node.Tick(h.now()) })
@@ -153,8 +155,11 @@ func (h *Hub) announceLocked() {
 		h.proto.mesh.Announce(h.now())
 	}
 	for _, id := range h.proto.peers.lastAlive {
-		if p := h.proto.peers.byID[id]; p != nil && p.runsHub && !p.left && !p.stopped &&
-			h.now()-p.helloSentAt > helloRefreshInterval-home.DefaultAnnounce+tickInterval {
+		p := h.proto.peers.byID[id]
+		if p == nil || !p.hubIsRunning() {
+			continue
+		}
+		if h.now()-p.helloSentAt > helloRefreshInterval-home.DefaultAnnounce+tickInterval {
 			h.proto.peers.greetLocked(p)
 		}
 	}
@@ -167,7 +172,7 @@ func (h *Hub) followLatency() (changed bool) {
 	if node == nil {
 		return false
 	}
-	hello := h.cfg.timeouts.hello+2*node.Slack()
+	hello := h.cfg.timeouts.hello + 2*node.Slack()
 	t := h.proto.peers.timeouts
 	changed = hello != t.hello
 	if changed { // only this goroutine writes it

@@ -220,7 +220,8 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 func (ch *connHandler) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	var err error
 	check := func(context.Context) (Identity, error) { return ch.hub.cfg.Authenticate(r) }
-	switch ch.identity, err = ch.hub.auth.authenticate(r.Context(), handshakeOverdue, time.Time{}, check); {
+	ch.identity, err = ch.hub.auth.authenticate(r.Context(), handshakeOverdue, time.Time{}, check)
+	switch {
 	case errors.Is(err, ErrForbidden):
 		ch.logRefusal(refusedForbidden)
 		http.Error(w, http.StatusText(http.StatusForbidden), http.StatusForbidden)
@@ -374,7 +375,8 @@ func (ch *connHandler) readFirst(deadline time.Time) ([]byte, bool) {
 // identify takes the result of an authentication after the handshake, or closes the socket and
 // returns false.
 func (ch *connHandler) identify(id Identity, err error) bool {
-	switch ch.identity = id; {
+	ch.identity = id
+	switch {
 	case errors.Is(err, ErrForbidden):
 		ch.logRefusal(refusedForbidden)
 		ch.sock.Close(closeUnauthorized, "not authenticated")

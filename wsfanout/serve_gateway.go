@@ -43,7 +43,8 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 			return
 		}
 
-		if g.ext, ok = g.Session.(gateway.Extension[Identity]); ok {
+		g.ext, ok = g.Session.(gateway.Extension[Identity])
+		if ok {
 			ctx = g.ext.Context(ctx)
 		}
 

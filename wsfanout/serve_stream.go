@@ -114,7 +114,8 @@ func (h *Hub) serveInput(w http.ResponseWriter, r *http.Request) {
 	line, data, found := bytes.Cut(body, []byte("\n"))
 	secret, number, _ := strings.Cut(string(line), " ")
 	seq, seqErr := strconv.ParseUint(number, 10, 64)
-	if err != nil || seqErr != nil || !found || seq == 0 || len(line) >= maxInputHeader {
+	validHeader := found && len(line) < maxInputHeader && seqErr == nil && seq != 0
+	if err != nil || !validHeader {
 		http.Error(w, "the body must be the stream's secret, a space, a sequence number from 1, a line feed and a frame",
 			http.StatusBadRequest)
 		return

@@ -247,7 +247,8 @@ func (s *Subscription) enter() (leave func(), err error) {
 	}
 
 	ch := &connHandler{hub: h, identity: s.conn.identity}
-	switch open := h.admission.open.Add(1); {
+	open := h.admission.open.Add(1)
+	switch {
 	case !s.limited:
 	case open > int64(h.cfg.MaxConns):
 		err = s.refuse(refusedMaxConns)

@@ -218,9 +218,9 @@ func (d *Delivery) drainLocked() {
 				d.handleEventLocked(e.Topic, topicEvent{deliver: e})
 			}
 		}
+		d.pending.Add(int64(-len(steps)))
 
 		// Keep the buffer for the next swap, unless a burst has made it large.
-		d.pending.Add(int64(-len(steps)))
 		clear(steps)
 		if cap(steps) <= 16*MaxQueuedSteps {
 			d.spare = steps[:0]

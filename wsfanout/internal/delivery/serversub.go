@@ -61,7 +61,7 @@ func (d *Delivery) AttachForClientLocked(
 		return err
 	}
 
-	// The client has its own cursor, or there is no start point.
+	// A client that has its own cursor needs no start point.
 	if s != nil && !at.IsZero() {
 		s.start = nil
 	}

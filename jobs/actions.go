@@ -19,6 +19,7 @@ func (r *Runner) Actions() iter.Seq2[string, func(ctx context.Context, arg strin
 			return do(ctx, id)
 		}
 	}
+
 	all := []struct {
 		name string
 		do   func(ctx context.Context, arg string) error
@@ -32,6 +33,7 @@ func (r *Runner) Actions() iter.Seq2[string, func(ctx context.Context, arg strin
 		{"pause queue", func(ctx context.Context, arg string) error { return r.PauseQueue(ctx, arg, true) }},
 		{"resume queue", func(ctx context.Context, arg string) error { return r.PauseQueue(ctx, arg, false) }},
 	}
+
 	return func(yield func(string, func(context.Context, string) error) bool) {
 		for _, a := range all {
 			if !yield(a.name, a.do) {

@@ -40,9 +40,11 @@ func (r *Runner) CloseBatch(ctx context.Context, batch int64) error {
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	if err := r.store.Batches().CloseBatch(ctx, batch); err != nil {
 		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
 	}
+
 	r.notifier.wake(topicDue)
 	return nil
 }
@@ -52,9 +54,11 @@ func (r *Runner) CloseBatchTx(ctx context.Context, tx Tx, batch int64) error {
 	if err := r.checkUsable(tx); err != nil {
 		return err
 	}
+
 	if err := r.store.With(tx).Batches().CloseBatch(ctx, batch); err != nil {
 		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
 	}
+
 	r.notifier.wakeAfterCommit(topicDue, 0)
 	return nil
 }
@@ -75,10 +79,12 @@ func (r *Runner) Batch(ctx context.Context, batch int64) (BatchInfo, error) {
 	if err := r.ensureTables(ctx); err != nil {
 		return BatchInfo{}, err
 	}
+
 	outcomes, open, err := r.store.Batches().Members(ctx, batch)
 	if err != nil {
 		return BatchInfo{}, fmt.Errorf("jobs: batch %d: %w", batch, err)
 	}
+
 	info := BatchInfo{Open: open}
 	for outcome, n := range outcomes {
 		switch info.Total += n; outcome {

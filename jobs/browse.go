@@ -13,6 +13,7 @@ func (r *Runner) Browse(ctx context.Context, filter []byte) (any, error) {
 	if err := json.Unmarshal(filter, &f); err != nil {
 		return nil, fmt.Errorf("jobs: browse: %w", err)
 	}
+
 	infos := []Info{}
 	for info, err := range r.List(ctx, f) {
 		if err == nil && len(f.IDs) == 1 {
@@ -33,6 +34,7 @@ func (r *Runner) Bulk(ctx context.Context, verb string, filter []byte) (int, err
 	if err := json.Unmarshal(filter, &f); err != nil {
 		return 0, fmt.Errorf("jobs: %s many: %w", verb, err)
 	}
+
 	switch verb {
 	case "retry":
 		return r.RetryMany(ctx, f)

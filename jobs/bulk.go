@@ -35,6 +35,7 @@ func (r *Runner) bulk(ctx context.Context, verb string, f Filter, do func(contex
 	if err := r.ensureTables(ctx); err != nil {
 		return 0, err
 	}
+
 	n, err := do(ctx, store.Filter(f))
 	if n > 0 {
 		r.notifier.wake(topicDue)

@@ -46,10 +46,12 @@ func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
 	}
+
 	r.mu.Lock()
 	mode := r.mode
 	r.mu.Unlock()
-	// Between two calls of Step, nothing but Check tests again what the last one has found.
+	// Between two calls of Step no loop runs, and the next call may never come. Check must
+	// therefore itself test again what the last Step has found.
 	resting := mode == modeStep && len(r.stepping) == 0
 	if resting {
 		r.dbErrors.expire(r.times.heartbeatTimeout())
@@ -60,6 +62,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	if mode == modeIdle {
 		return &CheckError{text: "the runner has not started", remedy: "call Run; if it was called, the log shows what it is waiting for"}
 	}
+
 	ctx = connbudget.Poll(ctx)
 	stuck := r.attempts.findStuck()
 	schedulers, late, err := r.store.Reports().Scheduling(connbudget.SideWork(ctx), lateSlot)
@@ -72,27 +75,33 @@ func (r *Runner) Check(ctx context.Context) error {
 	if err = r.explainTimeout(err); err != nil {
 		return &CheckError{text: fmt.Sprintf("query the database: %v", err), remedy: "check that the master database is reachable", err: err}
 	}
+
 	var texts, remedies []string
 	warn := func(text, remedy string) { texts, remedies = append(texts, text), append(remedies, remedy) }
+
 	stalled := cmp.Or(r.claiming.Check("no claim"), r.ticking.Check("no round of the scheduler"), r.enqueuing.Check("no enqueue"))
 	if stalled != nil {
 		warn(stalled.Error(), health.Remedy(stalled))
 	}
+
 	if ids := r.attempts.unrecorded(r.times.lateResult); len(ids) > 0 {
 		warn(fmt.Sprintf("the result of job %d could not be recorded for more than %v (%d in all)", slices.Min(ids), r.times.lateResult, len(ids)),
 			"end any open transaction that has locked the job or its table, and see the log for errors of the database")
 	}
+
 	if schedulers == 0 {
 		warn("no node schedules: recurring jobs do not start",
 			"let a process without NoScheduler lead: set NonCandidate where NoScheduler is set, and see that there is a leader")
 	} else if late > 0 {
 		warn(fmt.Sprintf("%d schedules are late by more than %v", late, lateSlot), "see the scheduling node's log")
 	}
+
 	snap := r.stats.latest()
 	if zones := snap.list.missingZones(); len(zones) > 0 && !r.cfg.NoScheduler {
 		warn(fmt.Sprintf("this node lacks the time zones %q, so it cannot start their schedules", zones),
 			"update the system's time zone database, or import time/tzdata and build with a current Go release")
 	}
+
 	kinds := maps.Clone(snap.unserved)
 	for _, s := range snap.schedules {
 		for _, queue := range slices.Sorted(maps.Keys(snap.unservedKinds)) {
@@ -109,26 +118,32 @@ func (r *Runner) Check(ctx context.Context) error {
 		warn(fmt.Sprintf("jobs of kind/queue %s wait and no node takes them", unserved),
 			"run a process that has a worker for the kind (AddWorker) and serves the queue (Config.Queues), or cancel the jobs")
 	}
+
 	if len(stuck) > 0 {
 		warn(fmt.Sprintf("the worker of job %d (%s) is stuck after its timeout or cancellation (%d in all)",
 			stuck[0].id, stuck[0].kind, len(stuck)),
 			"make the worker return when its context ends, and restart this process to free the job")
 	}
+
 	if err := r.liveness.reserved.Shortage(); err != nil && !resting {
 		warn(err.Error(), "raise MaxOpenConns: until then, long transactions delay heartbeats and can restart jobs")
 	}
+
 	if text := r.stats.latest().overcommit; text != "" {
 		warn(text, capacityRemedy)
 	}
+
 	if r.stats.latest().slowSnapshot {
 		warn("an old snapshot keeps the dead rows of more than 50,000 jobs, which slows the queues",
 			"let the backup or long transaction end; on PostgreSQL see backend_xmin in pg_stat_activity and xmin in "+
 				"pg_replication_slots, which include standbys, and on MySQL information_schema.innodb_trx")
 	}
+
 	if !r.store.Indexed() {
 		warn("nines_jobs lacks indexes, so long backlogs, order keys and dependencies are slow",
 			"a Runner that owns the table builds them once no old transaction is open; or run: "+r.store.Schema().IndexSQL())
 	}
+
 	if len(texts) == 0 {
 		return nil
 	}

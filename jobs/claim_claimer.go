@@ -17,7 +17,7 @@ import (
 const claimBatch = 500
 
 // claimer takes ready jobs from the database while this process has free workers and holds its
-// lease. It belongs to one goroutine: that of run, or of a Step.
+// lease. It belongs to one goroutine: that of run, or of a Step. claim_design.go describes it.
 type claimer struct {
 	*env
 	executor      *executor
@@ -34,7 +34,8 @@ type claimer struct {
 	// start runs a claimed job. Run passes it to the pacer, and Step runs it in place.
 	start func(context.Context, *execution)
 	kinds []store.Kind
-	// running is set by Run. Step must leave no ready job, so it remembers nothing about the table.
+	// running is set by Run. Step must leave no ready job, so without it the claimer uses neither
+	// floors nor tenant scans, which may hide one.
 	running   bool
 	changes   *atomic.Int64 // see notifier
 	announcer *announcer
@@ -46,18 +47,19 @@ type claimer struct {
 	usedDedicated  bool                 // a claimed job has taken no worker of its queue
 	unknownOutcome bool                 // the last claim failed, but it may have committed
 	nextLostCheck  time.Time            // when to look for lost claims even without a failure
-	unfinished     lap                  // zero unless the last round ran out of time
-	calls          overtaking
-	yielding       yielding
+	unfinished     queuePass            // zero unless the last round ran out of time
+	calls          backlogBypass
+	handoff        peerHandoff
 	isolation
 }
 
-// A lap is a pass through the queues that continues in the next round.
-type lap struct {
+// A queuePass is one visit to each open queue. It continues in the next round if this one runs out
+// of time.
+type queuePass struct {
 	next    string // the first queue that is left
 	began   time.Time
-	wait    time.Duration // the shortest that an earlier queue has asked for
-	claimed int
+	wait    time.Duration // the shortest time until the next round that a visited queue needs
+	claimed int           // the jobs that the visited queues have given
 }
 
 // throttle is the time that a queue must wait for its rate limit. It applies only as long as the
@@ -76,12 +78,13 @@ func (c *claimer) isThrottled(queue string) bool {
 	return ok && t.rules == c.promoter.queueRules()[queue] && t.left() > time.Microsecond && time.Since(t.since) < c.poll
 }
 
-// openQueues returns the queues that have free workers and whose rules may allow a claim.
+// openQueues returns the queues that have free workers and whose rules may allow a claim. It leaves
+// out a queue if healthy peers take over all of its kinds.
 func (c *claimer) openQueues() (open []string) {
 	rules := c.promoter.queueRules()
 	queues, _ := c.workers.serves()
 	for _, queue := range queues {
-		if len(c.yielding.keeps(queue, c.kinds)) == 0 {
+		if len(c.handoff.kindsToClaim(queue, c.kinds)) == 0 {
 			continue
 		}
 		if !c.isThrottled(queue) && !rules.Paused(queue) && c.attempts.freeWorkers(queue) > 0 {
@@ -94,7 +97,7 @@ func (c *claimer) openQueues() (open []string) {
 // request returns a claim of up to limit jobs of a queue and tenant.
 func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim {
 	otherKinds := c.stats.latest().otherKinds
-	kinds := c.yielding.keeps(queue, c.kinds)
+	kinds := c.handoff.kindsToClaim(queue, c.kinds)
 	return store.Claim{
 		Owner:        c.id,
 		Node:         c.nodeName(),
@@ -109,16 +112,16 @@ func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim 
 	}
 }
 
-// claim claims jobs and starts them.
+// claim claims jobs and starts them. It uses the queue's floors where they apply.
 func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 	if c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
-		return c.claimAbove(&c.rotations[req.Queue].floors, req)
+		return c.claimWithFloors(&c.rotations[req.Queue].floors, req)
 	}
-	return c.claimAbove(nil, req)
+	return c.claimWithFloors(nil, req)
 }
 
-// claimAbove is claim with the given floors, which may be nil.
-func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, error) {
+// claimWithFloors is claim with the given floors, which may be nil.
+func (c *claimer) claimWithFloors(floors *floors, req store.Claim) ([]store.Claimed, error) {
 	queue := req.Queue
 	rules := c.promoter.queueRules()[queue]
 	losses := c.attempts.leaseLosses()
@@ -143,17 +146,19 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 		c.throttled[queue] = throttle{rules, time.Now(), wait}
 	}
 
-	// All attempts are registered before any can end, as the recorder's use of isCurrent requires.
+	// All attempts are registered before any can end. Otherwise isCurrent could tell the recorder
+	// that an old attempt is current, although this claim has reused its job's ID.
 	contexts := make([]context.Context, len(jobs))
 	attempts := make([]*execution, len(jobs))
 	for i := range jobs {
 		c.announcer.claimed(jobs[i].ID)
 		contexts[i], attempts[i] = c.executor.begin(c.runCtx, &jobs[i], losses)
 	}
+
 	for i, e := range attempts {
 		c.usedDedicated = c.usedDedicated || e.dedicated
 		hasDeadline := e.attempt == 1 && jobs[i].DeadlineUS > 0
-		e.punctual = e.dedicated || hasDeadline || req.RateLimited || req.TenantRate || e.suspicion > unsuspected
+		e.exemptFromPacing = e.dedicated || hasDeadline || req.RateLimited || req.TenantRate || e.suspicion > unsuspected
 		c.start(contexts[i], e)
 	}
 	return jobs, err
@@ -201,7 +206,7 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	backlog := slices.ContainsFunc(queues, func(queue string) bool { return c.attempts.freeWorkers(queue) == 0 })
 
 	began := time.Now()
-	blocked, err := c.overtake(ctx)
+	blocked, err := c.bypassBacklog(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -211,7 +216,7 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		backlog = true
 	}
 
-	// Each queue takes statements, so a lap through many of them can need several rounds.
+	// Each queue takes statements, so a pass through many of them can need several rounds.
 	first := max(slices.Index(open, c.unfinished.next), 0)
 	if first > 0 {
 		began = c.unfinished.began
@@ -219,12 +224,12 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		total = c.unfinished.claimed
 		backlog = true
 	}
-	c.unfinished = lap{}
+	c.unfinished = queuePass{}
 
 	slice := store.NewTimeSlice(ctx)
 	for _, queue := range open[first:] {
 		if !slice.Next() {
-			c.unfinished = lap{next: queue, began: began, wait: wait, claimed: total}
+			c.unfinished = queuePass{next: queue, began: began, wait: wait, claimed: total}
 			return 0, nil
 		}
 
@@ -241,7 +246,7 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 			return 0, err
 		}
 		if queue == defaultQueue {
-			c.noteClaims(n, min(free, claimBatch))
+			c.noteOrdinaryClaims(n, min(free, claimBatch))
 		}
 
 		r := c.rotations[queue]
@@ -271,14 +276,14 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	if backlog && !eager {
 		wait = 0 // A worker may have become free without waking the loop.
 	}
-	if !backlog && len(c.yielding.peers) == 0 {
+	if !backlog && len(c.handoff.peers) == 0 {
 		ticker.emptiedAt.Store(&began)
 	}
 	if !slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
 		c.calls.behind = c.servesCalls()
 	}
 
-	wait = min(wait, c.untilProbe())
+	wait = min(wait, c.untilCallSearch())
 	for _, t := range c.throttled {
 		if t.wait > began.Sub(t.since) {
 			wait = min(wait, t.left())

@@ -12,8 +12,8 @@ import (
 const isolationPoll = 25 * time.Millisecond
 
 // isolation is the claimer's state for running suspects, the jobs that may have crashed their
-// process (see crash.go). A suspect starts apart from other jobs, so that another crash shows
-// whether it is the cause. The claimer passes through three states:
+// process (see rescue_crash.go). A suspect starts apart from other jobs, so that another crash
+// shows whether it is the cause. The claimer passes through three states:
 //
 //	claiming:  pausedAt is zero. When a suspect is due and notBefore has passed, it pauses.
 //	paused:    It claims nothing until no attempt is recent, and then starts one suspect.
@@ -33,29 +33,37 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 	if !c.suspectStarted && (!c.promoter.suspects.Load() || time.Now().Before(c.notBefore)) {
 		return false, nil
 	}
+
 	n := c.attempts.summary()
-	if c.suspectStarted { // other jobs get a turn between two suspects
+	if c.suspectStarted {
+		// When this pause ends, the round goes on, so that other jobs start between two suspects.
 		c.suspectStarted = n.recentSuspect
 		return c.suspectStarted, nil
 	}
+
 	suspects, err := c.dueSuspects(ctx)
 	suspects = slices.DeleteFunc(suspects, func(s store.Suspect) bool {
 		queue, _ := store.SplitLane(s.Lane)
-		if len(c.yielding.keeps(queue, []store.Kind{{Name: s.Kind()}})) == 0 {
+		if len(c.handoff.kindsToClaim(queue, []store.Kind{{Name: s.Kind()}})) == 0 {
 			return true
 		}
+
+		// A repeat suspect never runs beside another suspect, whichever of the two came first.
 		return n.worst > unsuspected && max(n.worst, suspicionOf(s.Crashes)) == repeatSuspect
 	})
+
 	if err != nil || len(suspects) == 0 {
 		c.notBefore = time.Now().Add(min(c.poll, time.Second))
 		return false, err
 	}
+
 	if c.pausedAt.IsZero() {
 		c.pausedAt = time.Now()
 	}
 	if n.recent {
 		return true, nil
 	}
+
 	c.suspectStarted, err = c.claimSuspect(suspects)
 	if !c.suspectStarted {
 		c.notBefore = time.Now().Add(min(c.poll, time.Second))
@@ -63,7 +71,8 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 	return c.suspectStarted, err
 }
 
-// dueSuspects returns suspects for which this process has a free worker.
+// dueSuspects returns suspects for which this process has a free worker. That includes calls whose
+// dedicated workers are free although the default queue is full.
 func (c *claimer) dueSuspects(ctx context.Context) ([]store.Suspect, error) {
 	open := c.openQueues()
 	kinds := c.startableCalls()

@@ -10,7 +10,7 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// The first queue needs another claim before the next poll, but the lap ends in a later round.
+// The first queue needs another claim before the next poll, but the pass ends in a later round.
 func TestLapOverSeveralRoundsKeepsItsWait(t *testing.T) {
 	for name, limit := range map[string]jobs.RateLimit{"full batch": {}, "rate limit": {Max: 1, Interval: 100 * time.Millisecond}} {
 		t.Run(name, func(t *testing.T) {

@@ -14,15 +14,16 @@ const maxTurns = 100
 // take their turn as the tenant "".
 type rotation struct {
 	last     string        // the tenant that had the latest turn
-	laps     int           // how often "" has come round since the latest claim of a job
+	wraps    int           // how often "" has had its turn since the latest claim of a job
 	more     bool          // the next round should follow at once
 	wait     time.Duration // until the first rate limit of a waiting tenant allows a job; 0 for none
 	probed   bool          // the latest round has looked for tenants
 	probedAt time.Time     // when the claimer last did that
 	floors   floors        // of the jobs without a tenant
-	census   census
+	scan     tenantScan
 
-	// The database remembers the place, or short-lived processes would serve only the first tenants.
+	// The database remembers the place, because short-lived processes would otherwise serve only
+	// the first tenants.
 	resumed       bool      // the queue has had a tenant, and the stored place has been read
 	served, saved string    // the tenant of the latest job, and the one that was stored last
 	savedAt       time.Time // when that was
@@ -41,17 +42,22 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 		r = &rotation{}
 		c.rotations[queue] = r
 	}
+
 	_, enqueued := c.tenantQueues.Load(queue)
 	r.probed = r.resumed || enqueued || time.Since(r.probedAt) >= c.poll
 	if !r.probed {
 		jobs, err := c.claim(c.request(queue, store.Turn{}, limit))
 		return len(jobs), err
 	}
+
 	turns, whole, err := c.nextTurns(ctx, queue, r, min(limit+1, maxTurns))
 	if err != nil {
 		return 0, err
 	}
 	r.probedAt = time.Now()
+
+	// The queue has its first tenant in this process, so the rotation continues at the stored
+	// place.
 	if !r.resumed && len(turns) > 1 {
 		if r.last, err = c.store.Tenants().LastTurn(ctx, queue); err != nil {
 			return 0, err
@@ -61,15 +67,21 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 		r.saved = r.last
 		return c.claimInTurn(ctx, queue, limit)
 	}
+
+	// If this round continues the last one, it keeps what that has found.
 	if !r.more {
 		r.wait = 0
-		r.laps = 0
+		r.wraps = 0
 	}
 	total, open, err := c.claimShares(queue, r, turns, limit)
-	r.more = open && total < limit && (r.more || (!whole && r.laps < 2))
-	if s := &r.census; s.opens != nil && !s.usedAt.IsZero() {
+
+	// While workers are free, the next round goes on with the tenants that this one has not
+	// reached. Once "" has had two turns without a claim in between, every tenant has had one.
+	r.more = open && total < limit && (r.more || (!whole && r.wraps < 2))
+	if s := &r.scan; s.opens != nil && !s.usedAt.IsZero() {
 		r.wait = s.wait()
 	}
+
 	if err == nil && time.Since(r.savedAt) >= c.poll {
 		c.saveTurn(ctx, queue)
 	}
@@ -81,13 +93,14 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, limit int) (total int, open bool, err error) {
 	r.more = false
 	for first := true; len(turns) > 0 && total < limit; first = false {
-		var hungry []store.Turn
+		var filled []store.Turn
 		left := countOpen(turns)
 		claimed := map[string]claimedShare{}
 		for i, turn := range turns {
 			if total == limit || c.isThrottled(queue) {
 				return total, false, nil
 			}
+
 			n := 0
 			if turn.Open() {
 				if _, done := claimed[turn.Tenant]; !done {
@@ -101,33 +114,39 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 					return total, false, err
 				}
 				if n == share.limit {
-					hungry = append(hungry, turn)
+					filled = append(filled, turn)
 				}
 			} else if turn.Wait > 0 && (r.wait == 0 || turn.Wait < r.wait) {
 				r.wait = turn.Wait
 			}
+
 			if first {
 				r.last = turn.Tenant
 				if turn.Tenant == "" {
-					r.laps++
+					r.wraps++
 				}
 			}
-			if n > 0 { // the next round learns how long a limited tenant has to wait
+			// After a claim, the wait that is known may be outdated. The next round then follows at
+			// once, and learns how long a limited tenant has to wait.
+			if n > 0 {
 				r.more = r.more || turn.Limited || r.wait > 0
-				r.laps = 0
+				r.wraps = 0
 				r.wait = 0
 				r.served = turn.Tenant
 			}
 		}
-		turns = hungry
+
+		turns = filled
 	}
 	return total, true, nil
 }
 
+// A claimedShare is how many jobs a claim could take of a tenant, and how many it has taken.
 type claimedShare struct{ limit, jobs int }
 
 // claimTogether claims the share of the first turn, and those of the next ones if they fit in the
-// same statement. The given number of open tenants divide the free workers.
+// same statement. It records them in claimed. open is the number of tenants that divide the free
+// workers.
 func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int, claimed map[string]claimedShare) error {
 	var req store.Claim
 	for i, turn := range turns {
@@ -136,6 +155,7 @@ func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int
 		} else if !turn.Open() {
 			continue
 		}
+
 		share := (free-1)/open + 1
 		if i == 0 {
 			req = c.request(queue, turn, share)
@@ -144,6 +164,7 @@ func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int
 		}
 		claimed[turn.Tenant], free, open = claimedShare{limit: share}, free-share, open-1
 	}
+
 	jobs, err := c.claim(req)
 	for _, j := range jobs {
 		_, tenant := store.SplitLane(j.Lane)
@@ -158,9 +179,10 @@ func (c *claimer) saveTurn(ctx context.Context, queue string) {
 	if r.served == r.saved {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.times.lastTry)
 	defer cancel()
 	r.saved = r.served
 	r.savedAt = time.Now()
-	_ = c.store.Tenants().SaveTurn(ctx, queue, r.saved) // an older place costs only one uneven lap
+	_ = c.store.Tenants().SaveTurn(ctx, queue, r.saved) // An older place makes only one pass uneven.
 }

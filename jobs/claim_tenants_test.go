@@ -109,11 +109,11 @@ func TestDueBurstHoldsBackNoOtherTenant(t *testing.T) {
 
 func TestThrottledTenantsAreNotVisitedForEachClaim(t *testing.T) {
 	inBulk(t, func(t *testing.T, b *testbed) {
-		var laps atomic.Int64
+		var scans atomic.Int64
 		db := &watched{DB: open(t, b.driver, b.dsn), see: func(query string) {
 			if strings.Contains(query, "FROM nines_job_tenants") && strings.Contains(query, "'t0050'") {
-				laps.Add(1)
-				time.Sleep(200 * time.Millisecond) // the census lasts longer the slower the lap was
+				scans.Add(1)
+				time.Sleep(200 * time.Millisecond) // the slower the scan was, the longer it is valid
 			}
 		}}
 		r := b.runner(func(cfg *jobs.Config) { cfg.DB, cfg.Queues, cfg.Poll = db, map[string]int{"default": 1}, time.Hour })
@@ -137,7 +137,7 @@ func TestThrottledTenantsAreNotVisitedForEachClaim(t *testing.T) {
 		for range 30 {
 			require.Equal(t, "plain", next())
 		}
-		require.Less(t, laps.Load(), int64(10))
+		require.Less(t, scans.Load(), int64(10))
 
 		b.put(b.runner(nil), "new", &jobs.EnqueueOptions{Tenant: "t0070 b"})
 		require.Equal(t, "new", next(), "another process has enqueued for a new tenant")
@@ -175,7 +175,7 @@ func TestOneClaimServesSeveralTenants(t *testing.T) {
 	})
 }
 
-// No queue is served during a census, so it must not take as long as a distant database makes it.
+// No queue is served during a tenant scan, so it must not take as long as a distant database makes it.
 func TestSlowCensusIsCutShort(t *testing.T) {
 	b := server(t)
 	var counting atomic.Bool

@@ -142,6 +142,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	bad := func(field string, value any, remedy string) {
 		errs = append(errs, fmt.Errorf("jobs: Config.%s is %v: %s", field, value, remedy))
 	}
+
 	var d dialect.Dialect
 	switch {
 	case c.DB == nil:
@@ -154,12 +155,14 @@ func (c *Config) validate() (dialect.Dialect, error) {
 			bad("DB", fmt.Sprintf("of driver %q", c.DB.DriverName()), "use a database opened with driver postgres, pgx, sqlite, sqlite3 or mysql, or pass the *sql.DB through nines.WrapDB")
 		}
 	}
+
 	if c.Leader != nil && nilcheck.IsNil(c.Leader) {
 		bad("Leader", fmt.Sprintf("a nil %T", c.Leader), "set it to an elector that was made without an error, or leave the field out")
 	}
 	if c.Cluster != nil && nilcheck.IsNil(c.Cluster) {
 		bad("Cluster", fmt.Sprintf("a nil %T", c.Cluster), "set it to a node that was made without an error, or leave the field out")
 	}
+
 	if c.Queues != nil && len(c.Queues) == 0 && !c.NoWorkers {
 		bad("Queues", "empty", "name a queue, leave the field nil, or set NoWorkers")
 	}
@@ -171,6 +174,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 			bad("Queues", fmt.Sprintf("%d for %q", limit, name), fmt.Sprintf("use 1 to %d", maxLimit))
 		}
 	}
+
 	for name, limit := range c.ClusterLimits {
 		if err := validName(name); err != nil {
 			bad("ClusterLimits", fmt.Sprintf("%q", name), err.Error())
@@ -179,6 +183,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 			bad("ClusterLimits", fmt.Sprintf("%d for %q", limit, name), fmt.Sprintf("use 1 to %d, or leave it out", maxCount))
 		}
 	}
+
 	for i, m := range c.EnqueueMiddleware {
 		if m == nil {
 			bad(fmt.Sprintf("EnqueueMiddleware[%d]", i), "nil", "remove it")
@@ -189,6 +194,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 			bad(fmt.Sprintf("WorkerMiddleware[%d]", i), "nil", "remove it")
 		}
 	}
+
 	if c.Poll != 0 && c.Poll < minPoll {
 		bad("Poll", c.Poll, fmt.Sprintf("use at least %v, or 0 for %v", minPoll, defaultPoll))
 	}
@@ -196,6 +202,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	if c.ClaimInterval != 0 && !usableInterval {
 		bad("ClaimInterval", c.ClaimInterval, fmt.Sprintf("use %v to %v, or 0 to claim each job at once", minPoll, defaultPoll))
 	}
+
 	if c.Keep != 0 && c.Keep < minKeep {
 		bad("Keep", c.Keep, fmt.Sprintf("use at least %v, or 0 for %v", minKeep, defaultKeep))
 	}
@@ -204,9 +211,11 @@ func (c *Config) validate() (dialect.Dialect, error) {
 			bad("KeepByState", fmt.Sprintf("%v for %q", keep, state), fmt.Sprintf("use at least %v for one of %q", minKeep, finishedStates))
 		}
 	}
+
 	if len(errs) > 0 {
 		return d, errors.Join(errs...)
 	}
+
 	if c.Queues == nil {
 		c.Queues = map[string]int{defaultQueue: defaultLimit}
 	}

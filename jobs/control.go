@@ -36,6 +36,7 @@ func (r *Runner) changeOne(ctx context.Context, verb string, id int64, change fu
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	n, err := change(ctx, store.Filter{IDs: []int64{id}})
 	if n > 0 {
 		r.notifier.wake(topicDue)

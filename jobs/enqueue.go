@@ -164,6 +164,7 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 		if err != nil {
 			return err
 		}
+
 		ids, duplicates, err := s.Inserts().InsertMany(ctx, groups, wantIDs)
 		if err != nil {
 			return fmt.Errorf("jobs: enqueue %d jobs: %w", len(batch), err)
@@ -195,6 +196,8 @@ func prepareMany(batch []*EnqueueRequest, allowKeys bool) (groups [][]store.NewJ
 			return nil, nil, fmt.Errorf("jobs: number %d: %w", i, err)
 		}
 
+		// Jobs that have different unique keys can share a run, so the comparison ignores the key
+		// if both have one.
 		run := batch[first].Options
 		if run.UniqueKey != "" {
 			run.UniqueKey = cmp.Or(req.Options.UniqueKey, run.UniqueKey)
@@ -228,6 +231,7 @@ func (r *Runner) enqueued(ctx context.Context, s *store.Store, rows []store.NewJ
 		return
 	}
 
+	// A job needs the promoter (due), the claimer (ready), or a look at its keys (changes).
 	var changes store.Changes
 	var due, ready bool
 	for _, j := range rows {

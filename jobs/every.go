@@ -69,7 +69,9 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 		return fmt.Errorf("jobs: %s %q: this process does not serve the queue %q: add it to Config.Queues",
 			call, name, defaultQueue)
 	}
-	// The longest of several gaps does not depend on the day on which the process starts.
+
+	// The timeout is the longest of several gaps between calls, so that it does not depend on the
+	// day on which the process starts.
 	timeout := defaultTimeout
 	slot := spec.Next(time.Now(), nil)
 	for range 32 {
@@ -80,7 +82,9 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 		timeout = max(timeout, next.Sub(slot))
 		slot = next
 	}
-	// The further attempts are for crashes, about which the policy is not asked.
+
+	// A failed call is not retried. The further attempts are for crashes, after which the policy is
+	// not consulted.
 	noRetry := RetryFunc(func(int, error) (time.Duration, bool) { return 0, false })
 	busy := make(chan struct{}, 1) // the job of a RunNow may be claimed beside a running call
 	w := newWorker(WorkerOptions{Timeout: timeout, MaxAttempts: 3, RetryPolicy: noRetry},
@@ -94,9 +98,11 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 			}
 		})
 	w.dedicated = true
+
 	if err := r.addWorker(call, args.Kind(), w); err != nil {
 		return err
 	}
+
 	err := r.Schedule(name, spec, args, &ScheduleOptions{TimeZone: zone})
 	if err != nil {
 		r.workers.change(func(v *workerView) { delete(v.byKind, args.Kind()) })

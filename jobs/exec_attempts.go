@@ -38,16 +38,19 @@ func (s *attemptSet) leaseLosses() int {
 func (s *attemptSet) add(e *execution, lossesBeforeClaim int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if earlier := s.running[e.id]; earlier != nil {
 		earlier.cancel(ErrStale)
 	}
 	s.running[e.id] = e
+
 	e.dedicated = e.worker.dedicated && !s.noDedicated && e.queue == defaultQueue && !s.busyDedicated[e.kind]
 	if e.dedicated {
 		s.busyDedicated[e.kind] = true
 	} else {
 		s.busy[e.queue]++
 	}
+
 	if s.losses != lossesBeforeClaim {
 		e.cancel(errLeaseExpired)
 	}
@@ -60,7 +63,7 @@ func (s *attemptSet) hold(e *execution) {
 	e.held = true
 }
 
-// resume ends the delay, which does not count as a part of the attempt.
+// resume ends the pacer's delay, which counts as start delay and not as a part of the attempt.
 func (s *attemptSet) resume(e *execution) {
 	now := time.Now()
 	s.mu.Lock()
@@ -190,6 +193,7 @@ type attemptSummary struct {
 func (s *attemptSet) summary() (n attemptSummary) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, e := range s.running {
 		n.worst = max(n.worst, e.suspicion)
 		if e.held || time.Since(e.began) < s.times.isolation {
@@ -214,29 +218,35 @@ func (e *execution) stuck() bool { return e.overrun.reported && !e.returned.Load
 func (s *attemptSet) findStuck() (stuck []*execution) {
 	var fresh []*execution
 	now := time.Now()
+
 	s.mu.Lock()
 	for _, e := range s.running {
 		if e.held {
 			continue
 		}
+
 		if timeout := e.worker.opts.Timeout; e.overrun.since.IsZero() && timeout > 0 && now.Sub(e.began) > timeout {
 			e.overrun.since = e.began.Add(timeout)
 		} else if e.overrun.since.IsZero() && e.ctxErr() != nil {
 			e.overrun.since = now
 		}
+
 		if e.overrun.since.IsZero() || now.Sub(e.overrun.since) < s.times.stuck || e.returned.Load() {
 			continue
 		}
+
 		stuck = append(stuck, e)
 		if !e.overrun.reported {
 			e.overrun.reported, fresh = true, append(fresh, e)
 		}
 	}
 	s.mu.Unlock()
+
 	for _, e := range fresh {
 		s.log.Warn("jobs: a worker is stuck: its context has ended and it has not returned",
 			"job", e.id, "kind", e.kind, "running", now.Sub(e.began))
 	}
+
 	slices.SortFunc(stuck, func(a, b *execution) int { return cmp.Compare(a.id, b.id) })
 	return stuck
 }
@@ -256,6 +266,7 @@ func (s *attemptSet) unrecorded(age time.Duration) (ids []int64) {
 // stats returns the values of Stats.Room, for the given queues, and of Stats.Running.
 func (s *attemptSet) stats(queues []string) (room map[string]int64, running []RunningInfo) {
 	room = map[string]int64{}
+
 	s.mu.Lock()
 	for _, queue := range queues {
 		room[queue] = int64(max(s.workers.limits()[queue]-s.busy[queue], 0))
@@ -271,6 +282,7 @@ func (s *attemptSet) stats(queues []string) (room map[string]int64, running []Ru
 		})
 	}
 	s.mu.Unlock()
+
 	slices.SortFunc(running, func(a, b RunningInfo) int { return cmp.Compare(a.ID, b.ID) })
 	return room, running
 }

@@ -17,35 +17,36 @@ type execution struct {
 	id       int64
 	// attempt numbers all claims of the job and never decreases. uncounted is how many of them do
 	// not count against maxAttempts.
-	attempt      int64
-	uncounted    int64
-	maxAttempts  int
-	priority     int64
-	queue        string
-	tenant       string
-	kind         string
-	schedule     string
-	limitKey     string
-	orderKey     string
-	metadata     string
-	suspicion    suspicion
-	pastDeadline bool // the job has missed its StartDeadline
-	dueUS        int64
-	startedUS    int64
-	errorHistory string // the column errors; see history.go
-	args         string
-	dedicated    bool          // it occupies the dedicated worker of its kind, and none of its queue
-	punctual     bool          // a rule has chosen the time of its start, so the pacer must not delay it
-	held         bool          // the pacer delays its start; guarded by attemptSet.mu
-	began        time.Time     // the time of the claim, or the end of that delay
-	startDelay   time.Duration // how long the job was due before it began
-	cancel       context.CancelCauseFunc
-	completing   atomic.Bool               // CompleteTx was called
-	savedInTx    atomic.Bool               // SaveTx was called
-	returned     atomic.Bool               // the worker has returned
-	firstWrite   atomic.Pointer[time.Time] // when the recorder first tried to write the result
-	ctxErr       func() error
-	overrun      overrun // guarded by attemptSet.mu
+	attempt          int64
+	uncounted        int64
+	maxAttempts      int
+	priority         int64
+	queue            string
+	tenant           string
+	kind             string
+	schedule         string
+	limitKey         string
+	orderKey         string
+	metadata         string
+	suspicion        suspicion
+	pastDeadline     bool // the job has missed its StartDeadline
+	dueUS            int64
+	startedUS        int64
+	errorHistory     string // the column errors; see history.go
+	args             string
+	dedicated        bool          // it occupies the dedicated worker of its kind, and none of its queue
+	exemptFromPacing bool          // the pacer must not delay it; see pace_design.go
+	held             bool          // the pacer delays its start; guarded by attemptSet.mu
+	began            time.Time     // the time of the claim, or the end of that delay
+	startDelay       time.Duration // how long the job was due before it began
+
+	cancel     context.CancelCauseFunc
+	completing atomic.Bool               // CompleteTx was called
+	savedInTx  atomic.Bool               // SaveTx was called
+	returned   atomic.Bool               // the worker has returned
+	firstWrite atomic.Pointer[time.Time] // when the recorder first tried to write the result
+	ctxErr     func() error
+	overrun    overrun // guarded by attemptSet.mu
 
 	mu         sync.Mutex
 	checkpoint string // the last one saved, even if its transaction is still open

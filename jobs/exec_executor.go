@@ -115,6 +115,7 @@ func (x *executor) execute(ctx context.Context, e *execution) {
 		x.submit(res)
 	}()
 
+	// err keeps this value if the worker ends its goroutine instead of returning.
 	err := errGoexit
 	defer func() {
 		res.took = time.Since(e.began)
@@ -126,9 +127,11 @@ func (x *executor) execute(ctx context.Context, e *execution) {
 			res.err = fmt.Errorf("the worker returned a broken error of type %T: %w", err, failure)
 		}
 	}()
+
 	err = guard(func() error { return e.work(ctx) })
 }
 
+// work calls the worker with its middleware, unless the job's schedule is disabled.
 func (e *execution) work(ctx context.Context) error {
 	if err := e.executor.enabled(ctx, e); err != nil {
 		return err

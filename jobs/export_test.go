@@ -74,8 +74,8 @@ func (r *Runner) Register(ctx context.Context) error { _, err := r.schedules.flu
 // ReportError records the error of a background operation.
 func (r *Runner) ReportError(op string, err error) { r.reportError(op, err) }
 
-// SetCensusTimeout sets how long a census may take.
-func (r *Runner) SetCensusTimeout(d time.Duration) { r.times.census = d }
+// SetCensusTimeout sets how long a tenant scan may take.
+func (r *Runner) SetCensusTimeout(d time.Duration) { r.times.tenantScan = d }
 
 // Idle reports whether the services leave out their polls.
 func (r *Runner) Idle() bool { return r.idle.covers(r.poll) }
@@ -84,4 +84,4 @@ func (r *Runner) Idle() bool { return r.idle.covers(r.poll) }
 func (r *Runner) ReadStats(ctx context.Context) error { return r.stats.readSnapshot(ctx) }
 
 // SetTurns replaces the pacer's measurements with fn.
-func (r *Runner) SetTurns(fn func() cpulag.Turn) { r.measureTurn = fn }
+func (r *Runner) SetTurns(fn func() cpulag.Turn) { r.measureDelay = fn }

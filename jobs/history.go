@@ -32,6 +32,7 @@ func (e *execution) history(text, node string) (before, after string) {
 	lines := strings.SplitAfter(e.errorHistory, "\n")
 	lines = lines[:len(lines)-1]
 	lines = lines[max(len(lines)-maxHistory+1, 0):]
+
 	before = strings.Join(lines, "") + strconv.FormatInt(e.attempt-e.uncounted, 10) + "\t"
 	return before, "\t" + node + "\t" + strconv.Quote(truncateText(text, maxHistoryText)) + "\n"
 }
@@ -42,6 +43,7 @@ func parseHistory(column string) (errs []AttemptError) {
 		if len(f) != 4 {
 			continue
 		}
+
 		n, _ := strconv.Atoi(f[0])
 		us, _ := strconv.ParseInt(f[1], 10, 64)
 		text, err := strconv.Unquote(f[3])

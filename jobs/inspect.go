@@ -25,6 +25,7 @@ func (r *Runner) Inspect() inspect.Part {
 			},
 		}
 	}
+
 	return inspect.Part{
 		Owner: r,
 		Stats: func() any { return r.Stats() },
@@ -41,9 +42,9 @@ const (
 	maxCountedMembers = 2000
 )
 
-// counts has one row on each page, which counts the jobs of a range of IDs by state. The pages go
-// from the newest jobs to the oldest, because no index covers finished jobs by state. r.Of is empty
-// or a JSON object with any of kind, queue, schedule and batch.
+// counts returns one row on each page, which counts the jobs of a range of IDs by state. The pages
+// go from the newest jobs to the oldest, because no index covers finished jobs by state. r.Of is
+// empty or a JSON object with any of kind, queue, schedule and batch.
 func (in inspector) counts(ctx context.Context, r inspect.Request) (inspect.Page, error) {
 	var of struct {
 		Kind, Queue, Schedule string
@@ -54,10 +55,12 @@ func (in inspector) counts(ctx context.Context, r inspect.Request) (inspect.Page
 			return inspect.Page{}, fmt.Errorf(`jobs: the filter is not an object such as {"queue":"mail"}: %w`, err)
 		}
 	}
+
 	before, err := r.Before()
 	if err != nil {
 		return inspect.Page{}, err
 	}
+
 	f := store.Filter{Kind: of.Kind, Queue: of.Queue, Schedule: of.Schedule, Batch: of.Batch, Before: before}
 	counts, next, err := in.store.Reports().CountWindow(ctx, f, countWindow)
 	if err != nil || counts == nil {
@@ -82,14 +85,17 @@ func (in inspector) batches(ctx context.Context, r inspect.Request) (page inspec
 	if err != nil {
 		return page, err
 	}
+
 	limit := min(r.Limit, maxBatchPage)
 	batches, err := in.store.Batches().List(ctx, before, limit+1)
 	page.More = len(batches) > limit
+
 	for _, b := range batches[:min(len(batches), limit)] {
 		row := batchRow{ID: b.ID, Kind: b.Kind, State: b.Outcome, Open: b.Open, Created: fromMicros(b.CreatedUS)}
 		if row.Members, err = in.store.Batches().FirstMembers(ctx, b.ID, maxCountedMembers); err != nil {
 			break
 		}
+
 		var total int64
 		for _, n := range row.Members {
 			total += n
@@ -100,7 +106,7 @@ func (in inspector) batches(ctx context.Context, r inspect.Request) (page inspec
 	return page, err
 }
 
-// batchOf has the ID of the batch that the job r.Of is a member of, or 0.
+// batchOf returns one row with the ID of the batch that the job r.Of is a member of, or 0.
 func (in inspector) batchOf(ctx context.Context, r inspect.Request) (inspect.Page, error) {
 	id, err := strconv.ParseInt(r.Of, 10, 64)
 	if err != nil {

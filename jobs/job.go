@@ -42,6 +42,7 @@ func (j *Job[A]) Resume(position any) (bool, error) {
 	if text == "" {
 		return false, nil
 	}
+
 	if err := json.Unmarshal([]byte(text), position); err != nil {
 		return false, fmt.Errorf("jobs: the position of job %d does not decode: %w", j.ID, err)
 	}
@@ -55,6 +56,9 @@ func (j *Job[A]) Save(ctx context.Context, position any) error {
 	if !j.e.savedInTx.Load() && !j.e.completing.Load() {
 		return j.e.save(ctx, j.e.executor.store, position)
 	}
+
+	// The worker's own transaction may still have the job's row locked, and Save would then wait
+	// for it until the attempt ends.
 	bounded, cancel := cpulag.WithTimeout(ctx, j.e.executor.times.heartbeatTimeout())
 	defer cancel()
 	err := j.e.save(bounded, j.e.executor.store, position)
@@ -90,6 +94,7 @@ func (j *Job[A]) SetOutput(output any) error {
 	case len(text) > maxArgs:
 		return fmt.Errorf("jobs: the output of job %d has %d bytes: use at most %d, and keep large data elsewhere", j.ID, len(text), maxArgs)
 	}
+
 	j.e.mu.Lock()
 	defer j.e.mu.Unlock()
 	j.e.output = string(text)
@@ -105,6 +110,7 @@ func (j *Job[A]) CompleteTx(ctx context.Context, tx Tx) error {
 	if err := checkTx(tx); err != nil {
 		return err
 	}
+
 	j.e.completing.Store(true)
 	ok, err := j.e.executor.store.With(tx).Attempts().Succeed(ctx, j.e.fence(), j.e.currentOutput())
 	return j.e.writeError("completion", ok, err)
@@ -122,6 +128,9 @@ func (e *execution) save(ctx context.Context, on *store.Store, position any) err
 	case len(text) > maxCheckpoint:
 		return fmt.Errorf("jobs: the position of job %d has %d bytes: use at most %d", e.id, len(text), maxCheckpoint)
 	}
+
+	// The first checkpoint records the server, so that later writes notice a failover that has lost
+	// checkpoints; see store.Attempt.
 	a := e.fence()
 	server := a.Server
 	ok := false
@@ -134,6 +143,7 @@ func (e *execution) save(ctx context.Context, on *store.Store, position any) err
 	if err := e.writeError("position", ok, err); err != nil {
 		return err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.checkpoint = string(text)

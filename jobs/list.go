@@ -87,6 +87,7 @@ func infoOf(j store.Job) Info {
 	if j.State != store.Done {
 		j.DoneUS = 0
 	}
+
 	queue, tenant := store.SplitLane(j.Queue)
 	return Info{
 		ID:          j.ID,
@@ -124,6 +125,7 @@ func (r *Runner) Get(ctx context.Context, id int64) (Info, error) {
 	if err := r.ensureTables(ctx); err != nil {
 		return Info{}, err
 	}
+
 	j, err := r.store.Reports().Get(ctx, id)
 	if err != nil {
 		return Info{}, fmt.Errorf("jobs: get job %d: %w", id, err)
@@ -139,6 +141,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 			yield(Info{}, err)
 			return
 		}
+
 		before := never
 		if f.Before > 0 {
 			before = f.Before
@@ -148,6 +151,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 			if f.Limit > 0 {
 				page = min(page, f.Limit-n)
 			}
+
 			next := store.Filter(f)
 			next.Before = before
 			next.Limit = page
@@ -157,6 +161,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 				yield(Info{}, fmt.Errorf("jobs: list: %w", err))
 				return
 			}
+
 			for _, i := range infos {
 				if !yield(infoOf(i), nil) {
 					return
@@ -164,6 +169,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 				before = i.ID
 				n++
 			}
+
 			if len(infos) < page || (f.Limit > 0 && n >= f.Limit) {
 				return
 			}

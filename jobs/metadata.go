@@ -24,6 +24,7 @@ func (m Metadata) With(entries map[string]string) Metadata {
 	if len(entries) == 0 {
 		return m
 	}
+
 	all := m.Map()
 	if all == nil {
 		all = map[string]string{}
@@ -34,6 +35,7 @@ func (m Metadata) With(entries map[string]string) Metadata {
 			m.err = fmt.Errorf("entry %q is not valid UTF-8: encode binary data", key)
 		}
 	}
+
 	text, _ := json.Marshal(all) // strings always encode
 	m.json = string(text)
 	return m

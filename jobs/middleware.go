@@ -56,6 +56,7 @@ func callChain[T any, M ~func(context.Context, T, func(context.Context) error) e
 	})
 }
 
+// aroundEnqueue calls insert inside the EnqueueMiddleware.
 func (r *Runner) aroundEnqueue(ctx context.Context, batch []*EnqueueRequest, insert func(context.Context) error) error {
 	for i, req := range batch {
 		if nilcheck.IsNil(req.Args) && len(batch) > 1 {
@@ -64,6 +65,7 @@ func (r *Runner) aroundEnqueue(ctx context.Context, batch []*EnqueueRequest, ins
 			return errNilArgs
 		}
 	}
+
 	called := false
 	err := callChain(ctx, r.cfg.EnqueueMiddleware, batch, func(ctx context.Context) error {
 		called = true
@@ -75,11 +77,13 @@ func (r *Runner) aroundEnqueue(ctx context.Context, batch []*EnqueueRequest, ins
 	return err
 }
 
+// aroundWorker calls the worker inside the WorkerMiddleware.
 func (e *execution) aroundWorker(ctx context.Context) error {
 	middleware := e.executor.middleware
 	if len(middleware) == 0 {
 		return e.worker.run(ctx, e)
 	}
+
 	info := AttemptInfo{
 		ID:          e.id,
 		Kind:        e.kind,

@@ -29,21 +29,24 @@ type announcer struct {
 	attempts  *attemptSet
 	ticker    *claimTicker
 	jobs      chan newJob // unbuffered, so that only a goroutine of run that is free receives
-	unclaimed sync.Map    // has the IDs of the jobs that are followed, until this node claims them
+	unclaimed sync.Map    // the IDs of the jobs that are followed, until this node claims them
 }
 
+// A newJob is a job that has just been inserted, and that the announcer follows.
 type newJob struct {
 	id          int64
 	kind, queue string
 	inTx        bool // it is in the caller's transaction
 }
 
-// follow takes on the announcement of a job that waits for nothing, and reports whether it has.
+// follow takes on the announcement of a new job, and reports whether it has. It does so only for a
+// job that waits for nothing and has no tenant. Otherwise the caller must wake the nodes.
 func (a *announcer) follow(id int64, j store.NewJob, inTx bool) bool {
 	if j.After != nil || j.RunUS != 0 || j.Replace || j.OpensBatch || j.OrderKey+j.LimitKey+j.Tenant != "" ||
 		a.store.Restricted() {
 		return false
 	}
+
 	if a.ticker.interval > 0 {
 		a.ticker.add(a.serves(j.Kind, j.Queue), inTx)
 		return true
@@ -54,12 +57,15 @@ func (a *announcer) follow(id int64, j store.NewJob, inTx bool) bool {
 		return true
 	default:
 	}
+
+	// No goroutine of run is free, so the job shares broadcasts with others.
 	if inTx {
 		a.notifier.wakeAfterCommit(topicWake, id)
 	}
 	return inTx
 }
 
+// serves reports whether this node runs the jobs of a kind in a queue.
 func (a *announcer) serves(kind, queue string) bool {
 	queues, kinds := a.attempts.workers.serves()
 	return slices.Contains(kinds, kind) && slices.Contains(queues, queue)
@@ -88,6 +94,7 @@ func (a *announcer) run(ctx context.Context) {
 	}
 }
 
+// announce gives this node a head start at a job, and then wakes the others if it still waits.
 func (a *announcer) announce(ctx context.Context, j newJob) {
 	a.unclaimed.Store(j.id, nil)
 	defer a.unclaimed.Delete(j.id)
@@ -107,7 +114,8 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 		return
 	}
 
-	// If this node has searched in vain, another has almost certainly been faster.
+	// If the claimer has emptied its queues since the commit without getting the job, another node
+	// has almost certainly been faster. One query confirms that, and saves waking all nodes.
 	if !a.ticker.emptiedSince(committed) || !a.isTaken(ctx, j.id) {
 		a.notifier.broadcast(topicWake)
 	}
@@ -139,8 +147,9 @@ func (a *announcer) awaitCommit(ctx context.Context, j newJob) bool {
 	ctx, stop := a.probing(ctx, commitTimes[len(commitTimes)-1]+headStart)
 	defer stop()
 
-	// On PostgreSQL a claim is one statement, like the query, so trying it at once saves a round trip.
-	// But the claimer would make one for each of its queues.
+	// On PostgreSQL a claim is one statement, like the query for the job's visibility, so trying
+	// the claim at once saves a round trip. With several queues that does not pay, because the
+	// claimer would send a statement for each.
 	queues, _ := a.attempts.workers.serves()
 	cheap := a.dialect == dialect.Postgres && len(queues) == 1
 	claims := cheap && a.serves(j.kind, j.queue) && a.attempts.freeWorkers(j.queue) > 0
@@ -155,6 +164,7 @@ func (a *announcer) awaitCommit(ctx context.Context, j newJob) bool {
 			return false
 		}
 
+		// The first test for the commit is likewise a claim.
 		if i == 0 && claims && a.attempts.freeWorkers(j.queue) > 0 {
 			a.notifier.wakeLocal(topicWake)
 			continue

@@ -27,7 +27,7 @@ type notifier struct {
 	wakeup                                                                            signal
 	wakeClaimer, wakePromoter, wakeScheduler, wakeRescuer, wakeLiveness, wakeFailures signal
 
-	// changes counts the events that may have let an existing job run; see census.
+	// changes counts the events that may have let an existing job run; see tenantScan.
 	changes atomic.Int64
 
 	mu      sync.Mutex
@@ -44,6 +44,7 @@ func (n *notifier) listen() (stop func()) {
 	if c == nil {
 		return func() {}
 	}
+
 	var stops []func()
 	for _, topic := range []string{topicWake, topicDue, topicTick} {
 		stops = append(stops, c.Handle(topic, func(context.Context, string, []byte) ([]byte, error) {
@@ -51,12 +52,14 @@ func (n *notifier) listen() (stop func()) {
 			return nil, nil
 		}))
 	}
+
 	stops = append(stops, c.Handle(topicCancel, func(_ context.Context, _ string, payload []byte) ([]byte, error) {
 		if id, err := strconv.ParseInt(string(payload), 10, 64); err == nil {
 			n.attempts.cancelJob(id)
 		}
 		return nil, nil
 	}))
+
 	return func() {
 		for _, stop := range stops {
 			stop()
@@ -69,6 +72,7 @@ func (n *notifier) listen() (stop func()) {
 func (n *notifier) watchMembers(ctx context.Context) {
 	changed := newSignal()
 	defer n.cluster.Notify(changed)()
+
 	var known []string
 	var lostAt time.Time
 	for {
@@ -76,12 +80,14 @@ func (n *notifier) watchMembers(ctx context.Context) {
 		if slices.ContainsFunc(known, func(id string) bool { return !slices.Contains(alive, id) }) {
 			lostAt = time.Now()
 		}
-		// The other side of a partition may report this node dead; heartbeats refute that.
+		// When a member is lost, the other side of a partition may report this node dead. Prompt
+		// heartbeats refute that, so each change causes one for a while.
 		if !slices.Equal(alive, known) || time.Since(lostAt) < n.times.heartbeat {
 			n.wakeRescuer.send()
 			n.wakeLiveness.send()
 		}
 		known = slices.Clone(alive)
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -117,6 +123,7 @@ func (n *notifier) broadcast(topic string) {
 	if n.cluster == nil {
 		return
 	}
+
 	n.mu.Lock()
 	if n.topics == nil {
 		n.topics = map[string]bool{}
@@ -154,6 +161,7 @@ func (n *notifier) wakeAfterCommit(topic string, job int64) {
 		return
 	}
 
+	// The job shares the planned wake-ups, so no single claim may end them any more.
 	for i := range n.delayed {
 		n.delayed[i].job = 0
 		if topic == topicDue { // It includes topicWake.
@@ -200,6 +208,7 @@ func (n *notifier) run(ctx context.Context) {
 				return
 			}
 		}
+
 		select {
 		case <-time.After(next):
 		case <-n.wakeup:

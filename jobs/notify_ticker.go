@@ -21,8 +21,8 @@ type claimTicker struct {
 	emptiedAt atomic.Pointer[time.Time]
 
 	mu sync.Mutex
-	// These are the times by which the jobs that this node can and cannot run should have committed.
-	// Each is zero once a tick has followed it.
+	// own and foreign are the times by which the new jobs should have committed: own for those that
+	// this node can run, and foreign for the others. Each is zero once a tick has followed it.
 	own, foreign time.Time
 }
 
@@ -36,6 +36,7 @@ func (t *claimTicker) add(served, inTx bool) {
 	if inTx {
 		committed = committed.Add(commitTimes[len(commitTimes)-1])
 	}
+
 	last := &t.foreign
 	if served {
 		last = &t.own
@@ -72,11 +73,14 @@ func (t *claimTicker) run(ctx context.Context) {
 	}
 }
 
+// tickWhileNeeded ticks once per interval, until a tick finds that no new job needs it.
 func (t *claimTicker) tickWhileNeeded(ctx context.Context) {
 	var woken time.Time // when the last tick woke this node; zero if it did not
 	for backoff.Sleep(ctx, t.interval) == nil {
 		now := time.Now()
 		own, foreign := t.take(now)
+
+		// If the claimer has not emptied its queues since the last tick, other nodes have to help.
 		behind := !woken.IsZero() && !t.emptiedSince(woken)
 		if foreign || behind {
 			t.notifier.broadcast(topicWake)
@@ -92,6 +96,8 @@ func (t *claimTicker) tickWhileNeeded(ctx context.Context) {
 	}
 }
 
+// emptiedSince reports whether the claimer has left no job to other nodes in a round that began at
+// the given time or later.
 func (t *claimTicker) emptiedSince(since time.Time) bool {
 	at := t.emptiedAt.Load()
 	return at != nil && !at.Before(since)

@@ -98,12 +98,15 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 	if nilcheck.IsNil(args) {
 		return in, errNilArgs
 	}
+
 	in.kind = args.Kind()
 	var errs []error
 	bad := func(format string, a ...any) { errs = append(errs, fmt.Errorf("jobs: "+format, a...)) }
+
 	if err := validName(in.kind); err != nil {
 		bad("kind %q of %T: %w", in.kind, args, err)
 	}
+
 	text, err := json.Marshal(args)
 	if err != nil {
 		bad("args of kind %q: %w", in.kind, err)
@@ -115,6 +118,7 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 		bad("args of kind %q are not valid UTF-8: encode binary data, as []byte does", in.kind)
 	}
 	in.args = string(text)
+
 	if in.opts.Queue == "" {
 		in.opts.Queue = defaultQueue
 	} else if err := validName(in.opts.Queue); err != nil {
@@ -126,11 +130,13 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 	if p := in.opts.Priority; p < -1_000_000 || p > 1_000_000 {
 		bad("EnqueueOptions.Priority is %d: use -1,000,000 to 1,000,000", p)
 	}
+
 	for _, k := range []struct{ field, key string }{{"UniqueKey", in.opts.UniqueKey}, {"LimitKey", in.opts.LimitKey}, {"OrderKey", in.opts.OrderKey}, {"Tenant", in.opts.Tenant}} {
 		if !validKey(k.key) {
 			bad("EnqueueOptions.%s %q: use at most %d bytes of text, or its hash", k.field, k.key, maxName)
 		}
 	}
+
 	switch d := in.opts.UniquePeriod; {
 	case d == 0:
 	case d < time.Second || d > 366*24*time.Hour || d%time.Millisecond != 0:
@@ -138,12 +144,14 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 	case in.opts.UniqueKey == "":
 		bad("EnqueueOptions.UniquePeriod is %v without UniqueKey: set a key", d)
 	}
+
 	if err := in.opts.Metadata.validate(); err != nil {
 		bad("EnqueueOptions.Metadata %w", err)
 	}
 	if err := in.opts.After.validate(); err != nil {
 		bad("EnqueueOptions.After %w", err)
 	}
+
 	if n := in.opts.MaxAttempts; n < 0 || n > maxCount {
 		bad("EnqueueOptions.MaxAttempts is %d: use 1 to 1,000,000, or 0 for the worker's", n)
 	}
@@ -155,6 +163,7 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 	case in.opts.LimitKey != "":
 		in.opts.LimitMax = max(n, 1)
 	}
+
 	in.opts.checkCombinations(bad)
 	return in, errors.Join(errs...)
 }
@@ -167,18 +176,22 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 	if (replace || o.UniqueWhileWaiting) && (o.UniqueKey == "" || o.UniquePeriod != 0) {
 		bad("EnqueueOptions.UniqueWhileWaiting, Replace and Debounce need a UniqueKey and no UniquePeriod")
 	}
+
 	if replace && (o.Batch != 0 || o.After != Dependencies{}) {
 		bad("EnqueueOptions.Replace and Debounce cannot change a job's After or Batch: leave those out")
 	}
+
 	if o.Debounce < 0 || o.Debounce > 366*24*time.Hour || (o.Debounce != 0 && !o.RunAt.IsZero()) {
 		bad("EnqueueOptions.Debounce is %v: use up to 366 days, and no RunAt", o.Debounce)
 	}
 	if o.MaxDebounce != 0 && (o.Debounce == 0 || o.MaxDebounce < o.Debounce || o.MaxDebounce > 366*24*time.Hour) {
 		bad("EnqueueOptions.MaxDebounce is %v: set Debounce, and use at least that and up to 366 days", o.MaxDebounce)
 	}
+
 	if o.Tenant == store.AllTenants || (o.Tenant != "" && len(o.Queue)+len(o.Tenant) > store.MaxLane) {
 		bad(`EnqueueOptions.Tenant is %q: use at most %d bytes together with the queue, and not "*"`, o.Tenant, store.MaxLane)
 	}
+
 	if o.Batch < 0 {
 		bad("EnqueueOptions.Batch is %d: use an ID that OpenBatch has returned", o.Batch)
 	} else if o.Batch > 0 && slices.Contains(o.After.list(), o.Batch) {
@@ -186,6 +199,7 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 	}
 }
 
+// row returns the job as the store inserts it.
 func (in preparedJob) row() store.NewJob {
 	o := in.opts
 	j := store.NewJob{

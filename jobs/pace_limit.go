@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// After its jobs may have starved the process, a window grows once in cautiousStep, for the time
-	// of caution. Jobs that first wait and then compute show their cost only later.
+	// After its jobs may have starved the process, a limit grows only once per cautiousStep, for
+	// the time of caution. Jobs that first wait and then compute show their cost only later.
 	caution      = 30 * time.Second
 	cautiousStep = time.Second
 )
 
-// A window decides how many jobs of one kind run at once. It has no clock and no lock.
+// A concurrencyLimit decides how many jobs of one kind run at once. It has no clock and no lock.
 //
-// Whether jobs compute shows only in the delay that they add, so the window grows in doubling steps
-// until they add too much. Jobs that wait add none, and theirs opens even beside busy handlers.
-type window struct {
+// Whether jobs compute shows only in the delay that they add, so the limit grows in doubling steps
+// until they add too much. Jobs that wait add none, so their limit grows even beside busy handlers.
+type concurrencyLimit struct {
 	size int
 	step int // by how much it grows next
 	// base is the delay of the process without these jobs.
@@ -26,55 +26,62 @@ type window struct {
 }
 
 // reset returns to one job for each processor.
-func (w *window) reset(procs int) {
-	w.size = procs
-	w.step = procs
+func (l *concurrencyLimit) reset(procs int) {
+	l.size = procs
+	l.step = procs
 }
 
-// adjust sets the size from a turn through the scheduler's queue, in which running jobs took part.
-func (w *window) adjust(running int, turn cpulag.Turn, now time.Time) {
-	few := running <= turn.Procs
-	tooFewToCauseIt := turn.Took > 2*turn.LongestBehind(running)
+// adjust sets the size from a measurement of the delay, during which the given number of jobs ran.
+func (l *concurrencyLimit) adjust(running int, sample cpulag.Turn, now time.Time) {
+	// If these jobs cannot have caused the delay, it is the process's own. Otherwise a short delay
+	// can only lower the estimate of that.
+	few := running <= sample.Procs
+	tooFewToCauseIt := sample.Took > 2*sample.LongestBehind(running)
 	switch {
-	case few || tooFewToCauseIt || mostAreWaiting(running, turn):
-		w.base = min(turn.Took, turn.LongestBehind(turn.Waiting))
-	case turn.Took < cpulag.Noticeable:
-		w.base = min(w.base, turn.Took)
+	case few || tooFewToCauseIt || mostAreWaiting(running, sample):
+		l.base = min(sample.Took, sample.LongestBehind(sample.Waiting))
+	case sample.Took < cpulag.Noticeable:
+		l.base = min(l.base, sample.Took)
 	}
 
-	allowed := max(cpulag.Noticeable, w.base*3/2)
-	added := max(turn.Took-w.base, time.Microsecond)
-	fit := int(min(time.Duration(running)*(allowed-w.base)/added, maxCount))
+	// The jobs may raise the delay to 100 ms, or by half if that is more. The number of jobs that
+	// this allows assumes that each adds the same delay.
+	allowed := max(cpulag.Noticeable, l.base*3/2)
+	added := max(sample.Took-l.base, time.Microsecond)
+	affordable := int(min(time.Duration(running)*(allowed-l.base)/added, maxCount))
 
-	if turn.Took > allowed {
-		w.size = max(turn.Procs, min(w.size, fit))
-		w.step = turn.Procs
-		w.shrunkAt = now
-		if added >= cpulag.Starved && 2*running > turn.Waiting {
-			w.starvedAt = now
+	if sample.Took > allowed {
+		l.size = max(sample.Procs, min(l.size, affordable))
+		l.step = sample.Procs
+		l.shrunkAt = now
+		if added >= cpulag.Starved && 2*running > sample.Waiting {
+			l.starvedAt = now
 		}
 		return
 	}
-	if w.cautious(now) && now.Sub(w.grownAt) < cautiousStep {
+
+	if l.cautious(now) && now.Sub(l.grownAt) < cautiousStep {
 		return
 	}
-	if now.Sub(w.shrunkAt) < cautiousStep {
-		w.step = turn.Procs // A container's quota makes some turns short by chance.
+	if now.Sub(l.shrunkAt) < cautiousStep {
+		l.step = sample.Procs // A container's quota makes some measurements short by chance.
 	}
 
-	// Turns are slow in a busy process. It takes larger steps, which even jobs that compute fit into.
-	harmless := int(w.base / (2 * turn.LongestBehind(1)))
-	if size := min(fit, running+w.step+harmless); size > w.size {
-		w.step = max(turn.Procs, min(2*(size-running), size))
-		w.size = size
-		w.grownAt = now
+	// Each measurement takes long in a busy process, so it grows in larger steps. The further jobs
+	// would raise its delay by at most half even if they all computed.
+	harmless := int(l.base / (2 * sample.LongestBehind(1)))
+	if size := min(affordable, running+l.step+harmless); size > l.size {
+		l.step = max(sample.Procs, min(2*(size-running), size))
+		l.size = size
+		l.grownAt = now
 	}
 }
 
-func (w *window) cautious(now time.Time) bool { return now.Sub(w.starvedAt) < caution }
+// cautious reports whether the jobs may have starved the process lately.
+func (l *concurrencyLimit) cautious(now time.Time) bool { return now.Sub(l.starvedAt) < caution }
 
 // mostAreWaiting reports whether the scheduler's queue is too short to hold half of the jobs.
-func mostAreWaiting(running int, turn cpulag.Turn) bool {
-	mayCompute := turn.Waiting + turn.Procs - 1 // The measurement has one processor.
+func mostAreWaiting(running int, sample cpulag.Turn) bool {
+	mayCompute := sample.Waiting + sample.Procs - 1 // The measurement has one processor.
 	return running > 2*mayCompute
 }

@@ -30,7 +30,7 @@ func TestWindowOpensOnlyForJobsThatWait(t *testing.T) {
 		"computing in a container":      {true, 0, throttled, 2, 4},
 		"computing in a peak":           {true, 60, throttled, 10, 35},
 	} {
-		var w window
+		var w concurrencyLimit
 		w.reset(2)
 		for round := range 50 {
 			running := min(w.size, 100)
@@ -50,7 +50,7 @@ func TestWindowOpensOnlyForJobsThatWait(t *testing.T) {
 
 func TestWindowReopensSlowlyAfterStarvation(t *testing.T) {
 	now := time.Unix(0, 0)
-	w := window{size: 100}
+	w := concurrencyLimit{size: 100}
 	adjustOften := func() {
 		for range 10 {
 			w.adjust(w.size, turnBehind(0, 0), now)
@@ -70,7 +70,7 @@ func TestWindowReopensSlowlyAfterStarvation(t *testing.T) {
 // In a container, a turn is short if it happens to fit into one period's quota.
 func TestWindowDoesNotDoubleRightAfterItHasShrunk(t *testing.T) {
 	now := time.Unix(0, 0)
-	w := window{size: 4}
+	w := concurrencyLimit{size: 4}
 	grow := func() (sizes []int) {
 		for range 3 {
 			w.adjust(w.size, turnBehind(0, 0), now)
@@ -88,7 +88,7 @@ func TestWindowDoesNotDoubleRightAfterItHasShrunk(t *testing.T) {
 
 func TestLineThatAdvancesStartsNoExtraJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &line{window: window{size: 1}, active: map[*execution]bool{}, tenants: map[string]int{}}
+		l := &pacedKind{concurrencyLimit: concurrencyLimit{size: 1}, active: map[*execution]bool{}, tenants: map[string]int{}}
 		held := &execution{began: time.Now()}
 		time.Sleep(time.Minute)
 

@@ -13,14 +13,14 @@ import (
 const (
 	// paceInterval separates two measurements while jobs are held or keep starting.
 	paceInterval = 25 * time.Millisecond
-	// windowValidity is how long a window lasts without a start, because the next jobs may be of
-	// another size.
-	windowValidity = time.Second
+	// limitValidity is how long a limit lasts without a start. It is then reset, because the next
+	// jobs may be of another size.
+	limitValidity = time.Second
 )
 
 // pacer holds back claimed jobs while those of their kind keep the processors overbooked. Go has no
 // priorities, so each further job that computes would delay every heartbeat and request of the
-// process, and finish no sooner.
+// process, and finish no sooner. pace_design.go describes it.
 type pacer struct {
 	executor *executor
 	attempts *attemptSet
@@ -30,19 +30,19 @@ type pacer struct {
 	workers  sync.WaitGroup // counts a job from add until its result is submitted
 
 	mu         sync.Mutex
-	lines      map[lineKey]*line
-	procs      int
-	measuredAt time.Time
+	kinds      map[pacedKindKey]*pacedKind
+	procs      int       // the number of processors, as of the last measurement
+	measuredAt time.Time // when that began
 }
 
 func (r *Runner) newPacer() *pacer {
 	return &pacer{
 		executor: r.executor,
 		attempts: r.attempts,
-		measure:  r.measureTurn,
+		measure:  r.measureDelay,
 		off:      r.cfg.NoPacing,
 		wakeup:   newSignal(),
-		lines:    map[lineKey]*line{},
+		kinds:    map[pacedKindKey]*pacedKind{},
 		procs:    runtime.GOMAXPROCS(0),
 	}
 }
@@ -50,90 +50,94 @@ func (r *Runner) newPacer() *pacer {
 // add starts a claimed job, now or later.
 func (p *pacer) add(ctx context.Context, e *execution) {
 	p.workers.Add(1)
-	if p.off || e.punctual {
+	if p.off || e.exemptFromPacing {
 		go p.work(ctx, e, nil)
 		return
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	key := lineKey{e.queue, e.kind}
-	l := p.lines[key]
-	if l == nil {
-		l = &line{active: map[*execution]bool{}, tenants: map[string]int{}}
-		p.lines[key] = l
+	key := pacedKindKey{e.queue, e.kind}
+	k := p.kinds[key]
+	if k == nil {
+		k = &pacedKind{active: map[*execution]bool{}, tenants: map[string]int{}}
+		p.kinds[key] = k
 	}
-	if len(l.held) == 0 && e.began.Sub(l.startedAt) > windowValidity {
-		l.reset(p.procs)
+	if len(k.held) == 0 && e.began.Sub(k.startedAt) > limitValidity {
+		k.reset(p.procs)
 	}
 
-	noRoom := len(l.held) > 0 || l.full()
-	if noRoom && l.tenants[e.tenant] > 0 {
+	// A job does not pass held ones, unless its tenant runs no job of the kind.
+	noRoom := len(k.held) > 0 || k.full()
+	if noRoom && k.tenants[e.tenant] > 0 {
 		p.attempts.hold(e)
-		l.hold(heldJob{ctx, e})
+		k.hold(heldJob{ctx, e})
 		p.wakeup.send()
 		return
 	}
-	if l.running >= p.procs && e.began.Sub(p.measuredAt) >= paceInterval {
+
+	// Once the jobs outnumber the processors, their starts are measured even if none is held.
+	if k.running >= p.procs && e.began.Sub(p.measuredAt) >= paceInterval {
 		p.wakeup.send()
 	}
-	p.startLocked(ctx, e, l)
+	p.startLocked(ctx, e, k)
 }
 
-func (p *pacer) startLocked(ctx context.Context, e *execution, l *line) {
-	l.enter(e)
-	go p.work(ctx, e, l)
+func (p *pacer) startLocked(ctx context.Context, e *execution, k *pacedKind) {
+	k.enter(e)
+	go p.work(ctx, e, k)
 }
 
-// work runs a job, and then passes its place in l to the next. l may be nil.
-func (p *pacer) work(ctx context.Context, e *execution, l *line) {
+// work runs a job, and then passes its place in k to the next. k is nil for a job that is not
+// paced.
+func (p *pacer) work(ctx context.Context, e *execution, k *pacedKind) {
 	defer p.workers.Done()
-	if l != nil {
-		defer p.leave(e, l) // deferred, because a worker may call runtime.Goexit
+	if k != nil {
+		defer p.leave(e, k) // deferred, because a worker may call runtime.Goexit
 	}
 	growStack()
 	p.executor.run(ctx, e)
 }
 
-func (p *pacer) leave(e *execution, l *line) {
+func (p *pacer) leave(e *execution, k *pacedKind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l.leave(e)
+	k.leave(e)
 
-	// A tenant that now runs nothing does not wait for the window.
-	for l.tenants[e.tenant] == 0 {
-		next := slices.IndexFunc(l.held, func(job heldJob) bool { return job.tenant == e.tenant })
+	// A tenant that now runs nothing starts its next job, whatever the limit.
+	for k.tenants[e.tenant] == 0 {
+		next := slices.IndexFunc(k.held, func(job heldJob) bool { return job.tenant == e.tenant })
 		if next < 0 {
 			break
 		}
-		p.resumeLocked(l.take(next), l)
+		p.resumeLocked(k.take(next), k)
 	}
-	p.advanceLocked(l)
+	p.advanceLocked(k)
 }
 
-// advanceLocked starts the held jobs for which l has room, and reports whether there were any.
-func (p *pacer) advanceLocked(l *line) (started bool) {
-	for len(l.held) > 0 {
-		if l.full() && !l.takeExtra(l.held[0].execution) {
+// advanceLocked starts the held jobs for which k has room, and reports whether there were any.
+func (p *pacer) advanceLocked(k *pacedKind) (started bool) {
+	for len(k.held) > 0 {
+		if k.full() && !k.takeExtra(k.held[0].execution) {
 			break
 		}
-		started = p.resumeLocked(l.take(0), l) || started
+		started = p.resumeLocked(k.take(0), k) || started
 	}
 	return started
 }
 
 // resumeLocked starts a job that was held, unless it has been cancelled.
-func (p *pacer) resumeLocked(job heldJob, l *line) (started bool) {
+func (p *pacer) resumeLocked(job heldJob, k *pacedKind) (started bool) {
 	if p.dropIfCancelled(job) {
 		return false
 	}
 
 	p.attempts.resume(job.execution)
-	p.startLocked(job.ctx, job.execution, l)
+	p.startLocked(job.ctx, job.execution, k)
 	return true
 }
 
-// run adjusts the windows until ctx ends, which must be after the last job has ended.
+// run adjusts the limits until ctx ends, which must be after the last job has ended.
 func (p *pacer) run(ctx context.Context) {
 	var again <-chan time.Time
 	for {
@@ -144,6 +148,7 @@ func (p *pacer) run(ctx context.Context) {
 			return
 		}
 
+		// Jobs that have just started change the delay, so the next measurement follows at once.
 		for p.round() {
 		}
 		again = p.nextRound()
@@ -153,26 +158,28 @@ func (p *pacer) run(ctx context.Context) {
 // round measures the delay once, and reports whether it has then started a job.
 func (p *pacer) round() (started bool) {
 	p.mu.Lock()
-	for _, l := range p.lines {
-		l.peak = len(l.active)
+	for _, k := range p.kinds {
+		k.peak = len(k.active)
 	}
 	began := time.Now()
 	p.mu.Unlock()
 
-	turn := p.measure()
+	sample := p.measure()
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.procs = turn.Procs
+	p.procs = sample.Procs
 	p.measuredAt = began
-	for _, l := range p.lines {
-		l.held = slices.DeleteFunc(l.held, p.dropIfCancelled)
-		l.observe(turn, began)
-		started = p.advanceLocked(l) || started
+	for _, k := range p.kinds {
+		k.held = slices.DeleteFunc(k.held, p.dropIfCancelled)
+		k.observe(sample, began)
+		started = p.advanceLocked(k) || started
 	}
 	return started
 }
 
+// dropIfCancelled ends a held job without running it if its context has ended, and reports whether
+// it has.
 func (p *pacer) dropIfCancelled(job heldJob) bool {
 	if job.ctx.Err() == nil {
 		return false
@@ -190,12 +197,13 @@ func (p *pacer) nextRound() <-chan time.Time {
 	defer p.mu.Unlock()
 
 	crowded := false
-	for _, l := range p.lines {
-		if len(l.held) > 0 {
+	for _, k := range p.kinds {
+		if len(k.held) > 0 {
 			return time.After(paceInterval)
 		}
-		crowded = crowded || l.running > p.procs
+		crowded = crowded || k.running > p.procs
 	}
+
 	if crowded {
 		return time.After(minWait)
 	}

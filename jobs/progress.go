@@ -26,6 +26,7 @@ func (j *Job[A]) Progress(ctx context.Context, percent int, note string) error {
 	if err := ctx.Err(); err != nil {
 		return e.writeError("progress", false, err)
 	}
+
 	e.mu.Lock()
 	over, busy := e.returned.Load(), e.progress.writing
 	written := make(chan error, 1)
@@ -36,6 +37,7 @@ func (j *Job[A]) Progress(ctx context.Context, percent int, note string) error {
 		}
 	}
 	e.mu.Unlock()
+
 	switch {
 	case over:
 		return ErrStale
@@ -65,10 +67,12 @@ func (e *execution) writeProgress(ctx context.Context) error {
 		attempt, cancel := cpulag.WithTimeout(ctx, e.executor.times.heartbeatTimeout())
 		running, err := e.executor.store.Attempts().SaveProgress(attempt, e.fence(), *p)
 		cancel()
+
 		e.mu.Lock()
 		again := e.progress.latest != p && !e.returned.Load()
 		e.progress.writing = again
 		e.mu.Unlock()
+
 		if err != nil && e.executor.store.WaitsForWriter(err) {
 			running = true
 			err = nil // the end of the attempt records the values

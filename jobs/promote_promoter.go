@@ -55,15 +55,21 @@ func (p *promoter) queueRules() store.QueueRules {
 // observe reads what is waiting, and passes the rules on to the claimer.
 func (p *promoter) observe(ctx context.Context) error {
 	began := time.Now()
-	// Beside an old snapshot the test is a long scan, so wake-ups do not repeat it.
+	// Beside an old snapshot the test for idleness is a long scan. It runs once per poll, and
+	// wake-ups do not repeat it.
 	testIdle := p.running && !p.attempts.hasRunning() && began.Sub(p.tested) >= p.poll
 	if testIdle {
 		p.tested = began
 	}
+
 	pending, err := p.store.Promotions().Pending(ctx, testIdle)
+
+	// The claimer leaves out its polls while the Runner is idle, so it needs a wake-up when that
+	// ends.
 	if idle := err == nil && pending.Idle && !pending.Suspects; p.idle.record(idle, began) && !idle {
 		p.wakeClaimer.send()
 	}
+
 	var rules store.QueueRules
 	if err == nil && pending.Rules {
 		rules, err = p.store.Queues().QueueRules(ctx)
@@ -71,10 +77,12 @@ func (p *promoter) observe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	p.last = pending
 	if p.independent.Swap(!pending.Dependent) && pending.Dependent {
 		p.sweeper.startPass(store.SweepDependent) // the recorder has not been looking for dependents
 	}
+
 	if p.suspects.Swap(pending.Suspects) != pending.Suspects || !maps.Equal(rules, p.queueRules()) {
 		p.rules.Store(&rules)
 		p.wakeClaimer.send()
@@ -89,6 +97,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		p.slots.notify(store.Pending{})
 		return 0, err
 	}
+
 	pending := p.last
 	wait := min(p.poll, untilDue(pending.Now, pending.NextUS))
 	changed := 0
@@ -99,6 +108,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 			wait = 0
 		}
 	}
+
 	if pending.Cancels {
 		n, err := p.store.Control().ApplyCancels(ctx)
 		did(n, n > 0, err)
@@ -126,6 +136,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		did(n, n > 0, err)
 		wait = min(wait, next)
 	}
+
 	if changed > 0 || pending.Due || pending.Unlinked || pending.Changes {
 		p.notifier.changes.Add(1)
 		p.wakeClaimer.send() // another node may have been faster
@@ -148,6 +159,7 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 	if c.Empty() {
 		return nil
 	}
+
 	n, deferred, err := p.store.Events().Settle(ctx, c)
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.times.lastTry)
@@ -156,6 +168,7 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 			p.sweeper.hurry()
 		}
 	}
+
 	switch {
 	case deferred || err != nil || (n > 0 && len(c.Ended)+len(c.Orders) > 0):
 		p.notifier.wake(topicDue) // a released job may still wait for its time or its limit

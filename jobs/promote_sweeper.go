@@ -20,7 +20,9 @@ type sweeper struct {
 	next    time.Time                     // when step has work again
 }
 
-// These limit the share of the time that the sweeper spends on pages without work.
+// These limit the share of the time that the sweeper spends on pages without work. It waits for
+// this multiple of the time that a step took: sweepIdleFactor usually, and passIdleFactor in a full
+// pass.
 const sweepIdleFactor, passIdleFactor = 20, 4
 
 // hurry asks for a full pass of all sweeps.
@@ -38,10 +40,12 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 	if began.Before(s.next) && !s.hurried.Load() {
 		return 0, s.next.Sub(began), nil
 	}
+
 	sweeps, err := s.store.Sweeps().Needed(ctx, rules)
 	if err != nil {
 		return 0, 0, err
 	}
+
 	hurried := s.hurried.Swap(false)
 	again := false
 	passes := map[store.Sweep]*store.Cursor{}
@@ -49,6 +53,7 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 		if hurried {
 			s.startPass(sweep)
 		}
+
 		var n int
 		var more bool
 		var failure error
@@ -59,6 +64,7 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 		}
 		changed, again, err = changed+n, again || (n > 0 && more), errors.Join(err, failure)
 	}
+
 	switch took := min(time.Since(began), time.Second); {
 	case again:
 	case len(passes) > 0:
@@ -66,6 +72,7 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 	default:
 		wait = max(sweepIdleFactor*took, s.poll)
 	}
+
 	s.passes = passes
 	s.next = time.Now().Add(wait)
 	return changed, wait, err

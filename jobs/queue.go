@@ -43,8 +43,7 @@ type QueueRules struct {
 // Pausing "*" pauses every queue, including those that appear later, and none can be resumed alone.
 // Resuming "*" resumes every queue.
 //
-// On MySQL and MariaDB, pausing fails with [ErrOldWorkers] during an upgrade from the first
-// release.
+// On MySQL and MariaDB, pausing fails with [ErrOldWorkers] during an upgrade from 0.1.0 (d18ce92).
 func (r *Runner) PauseQueue(ctx context.Context, queue string, on bool) error {
 	return r.changeQueue(ctx, "pause", queue, func(queue string) error {
 		if queue == "*" {
@@ -77,6 +76,7 @@ func (r *Runner) SetTenantRateLimit(ctx context.Context, tenant string, limit Ra
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	err := limit.validate()
 	if tenant == "" || !validKey(tenant) {
 		err = fmt.Errorf(`use 1 to %d bytes of text, or "*" for all tenants`, maxName)
@@ -87,6 +87,7 @@ func (r *Runner) SetTenantRateLimit(ctx context.Context, tenant string, limit Ra
 	if err != nil {
 		return fmt.Errorf("jobs: limit the rate of tenant %q: %w", tenant, err)
 	}
+
 	r.notifier.wake(topicDue)
 	return nil
 }
@@ -108,12 +109,14 @@ func (r *Runner) SetConcurrency(queue string, n int) error {
 	if err != nil {
 		return fmt.Errorf("jobs: set the concurrency of queue %q: %w", queue, err)
 	}
+
 	r.workers.change(func(v *workerView) {
 		v.limits[queue] = n
 		if n == 0 {
 			delete(v.limits, queue)
 		}
 	})
+
 	r.liveness.wakeup.send() // the heartbeat lists the queues
 	r.notifier.wakeLocal(topicWake)
 	return nil
@@ -123,6 +126,7 @@ func (r *Runner) changeQueue(ctx context.Context, verb, queue string, change fun
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	queue = cmp.Or(queue, defaultQueue)
 	err := validName(queue)
 	if err == nil {
@@ -131,6 +135,7 @@ func (r *Runner) changeQueue(ctx context.Context, verb, queue string, change fun
 	if err != nil {
 		return fmt.Errorf("jobs: %s queue %q: %w", verb, queue, err)
 	}
+
 	r.notifier.wake(topicDue)
 	return nil
 }

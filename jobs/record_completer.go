@@ -60,9 +60,11 @@ func (c *completer) record(batch []result) {
 	if len(postponed) == 0 {
 		return
 	}
+
 	for i := range postponed {
 		postponed[i].logAt = time.Now().Add(lockWarningDelay)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.postponed = append(c.postponed, postponed...)
@@ -96,6 +98,7 @@ func (c *completer) graceExpired() bool {
 	} else if c.runCtx.Err() == nil {
 		return false
 	}
+
 	if c.cancelledAt.IsZero() {
 		c.cancelledAt = time.Now()
 	}
@@ -108,7 +111,8 @@ func (c *completer) mayWait() bool {
 	return c.runCtx.Err() == nil && c.drain.grace.Load() == nil && (at == nil || time.Until(*at) > store.LockWait)
 }
 
-// keyWaitPause separates two waits for a unique key, each of which delays all postponed results.
+// keyWaitPause separates two waits for a unique key, because each of them delays all postponed
+// results.
 const keyWaitPause = 700 * time.Millisecond
 
 // retryPostponed retries the postponed results with backoff until none is left.
@@ -165,7 +169,7 @@ func (c *completer) retry(keys *store.KeyWaiter, results []result) (left []resul
 	return left
 }
 
-// retryAside is retry for results that were set aside, which it tries singly and in turns.
+// retryAside is retry for results that were set aside. It tries them singly, the longest due first.
 // Each try can take a whole timeout, so it returns to the other results after a second.
 func (c *completer) retryAside(keys *store.KeyWaiter, results []result) (left []result) {
 	slices.SortFunc(results, func(a, b result) int { return a.retryAt.Compare(b.retryAt) })

@@ -59,10 +59,13 @@ func (f *failureReporter) reportOne(ctx, hookCtx context.Context) (found bool, e
 	if err != nil || failure.Job == 0 {
 		return false, err
 	}
+
 	job, err := f.store.Reports().Get(ctx, failure.Job)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return true, err
 	}
+
+	// A job that has been retried or deleted since its failure is not reported.
 	if o := job.Outcome; o == store.OutFailed || o == store.OutDiscarded || o == store.OutCancelled {
 		hookCtx, cancel := context.WithTimeout(hookCtx, failureTimeout)
 		defer cancel()
@@ -71,6 +74,7 @@ func (f *failureReporter) reportOne(ctx, hookCtx context.Context) (found bool, e
 			return true, nil
 		}
 	}
+
 	ctx, cancel := cpulag.WithTimeout(context.WithoutCancel(ctx), f.times.heartbeatTimeout())
 	defer cancel()
 	return true, f.store.Events().DropFailure(ctx, failure)

@@ -45,8 +45,8 @@ func (l *resultLog) add(level slog.Level, msg string, attrs ...any) {
 		return
 	}
 
-	// The writers take turns, and each takes the oldest line. If they all waited in the handler, so
-	// would the program's own lines behind them.
+	// Only one writer is in the handler at a time, and each takes the oldest line. If they all
+	// waited in the handler, the program's own lines would wait behind them.
 	l.unwritten <- line
 	l.writers.Go(func() {
 		l.writing <- struct{}{}

@@ -50,6 +50,8 @@ func (r *recorder) record(runCtx context.Context, batch []result) (postponed []r
 	// Sort by ID, because all transactions lock jobs in that order to avoid deadlocks.
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
 
+	// Plain successes share one statement without a transaction. store.Attempts.Complete says which
+	// attempts it accepts.
 	plain := make([]result, 0, len(batch))
 	var others []result
 	for _, res := range batch {
@@ -96,6 +98,7 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 			continue
 		}
 
+		// A test write tells an outage, which fails every result, from a fault of this group.
 		r.reportError(opRecord, err)
 		outage := outOfTime() || !r.acceptsWrite(runCtx, store.Attempt{})
 		if !outage && len(group) > 1 {
@@ -108,6 +111,7 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 			continue
 		}
 
+		// The result at fault is alone. It is set aside, so that the others can pass it.
 		mayWait := group[0].failures > 0 || r.aside.Load() < maxSetAside
 		if !outage && mayWait {
 			postponed = append(postponed, r.setAside(runCtx, group[0], err, timedOut)...)
@@ -115,6 +119,7 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 			continue
 		}
 
+		// In an outage, or with too many results set aside, the same group is tried again.
 		if runCtx.Err() != nil || backoff.Sleep(runCtx, retryDelay(retries)) != nil {
 			break
 		}
@@ -126,7 +131,7 @@ func (r *recorder) recordWith(runCtx context.Context, write resultWriter, batch 
 }
 
 // splitGroup halves a group that has failed. After a timeout it separates all results at once,
-// because each halving could take another.
+// because each halving could take another timeout.
 func splitGroup(group []result, timedOut bool) [][]result {
 	size := (len(group) + 1) / 2
 	if timedOut {
@@ -139,7 +144,8 @@ func retryDelay(failures int) time.Duration {
 	return backoff.Delay(failures, 20*time.Millisecond, time.Second)
 }
 
-// roundContext outlasts runCtx, but its timeout is short if that has ended already.
+// roundContext returns the context for one round. It outlasts runCtx, but its timeout is short if
+// that has ended already.
 func (r *recorder) roundContext(runCtx context.Context) (context.Context, context.CancelFunc) {
 	ctx := connbudget.WithTask(context.WithoutCancel(runCtx), opRecord)
 	if runCtx.Err() != nil {
@@ -172,12 +178,16 @@ func (r *recorder) acceptsWrite(runCtx context.Context, a store.Attempt) bool {
 }
 
 // setAside handles a result that has failed alone while the table accepts writes. It returns the
-// result to try later, if any. A timeout is no rejection, and a bare success has no simpler form,
-// so those are tried for as long as the Runner runs. The first failure does not count either.
+// result to try later, if any.
+//
+// A failure counts as a rejection of the result only if the database accepts another write to the
+// job's row. A timeout is no rejection, and a bare success has no simpler form to fall back to, so
+// those are tried for as long as the Runner runs. The first failure does not count either.
 func (r *recorder) setAside(runCtx context.Context, res result, err error, timedOut bool) []result {
 	if res.failures == 0 {
 		r.aside.Add(1)
 	}
+
 	res.retryAt = time.Now().Add(retryDelay(res.failures))
 	res.failures++
 	if res.failures == 1 || timedOut || res.isBareSuccess() || !r.acceptsWrite(runCtx, res.e.fence()) {
@@ -263,6 +273,7 @@ func (r *recorder) settle(runCtx context.Context, group []result, outcomes []str
 func (r *recorder) report(res result, outcome string) {
 	r.counters.count(outcome)
 	res.e.worker.count(res, outcome)
+
 	log := func(level slog.Level, msg string) {
 		attrs := []any{"job", res.e.id, "kind", res.e.kind, "attempt", res.e.attempt - res.e.uncounted, "took", res.took}
 		if res.err != nil {
@@ -270,6 +281,7 @@ func (r *recorder) report(res result, outcome string) {
 		}
 		r.lines.add(level, msg, attrs...)
 	}
+
 	switch outcome {
 	case "":
 		log(slog.LevelWarn, "jobs: result discarded because the attempt is stale")

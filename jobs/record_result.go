@@ -54,6 +54,7 @@ func (res result) fallback(err error) result {
 	if res.outcome == store.OutSucceeded || res.outcome == store.OutWarning {
 		res.outcome = store.OutFailed
 	}
+
 	res.err = fmt.Errorf("the database refuses the result of the attempt: %s", strconv.QuoteToASCII(truncateText(err.Error(), 1000)))
 	res.e.errorHistory = ""
 	res.e.mu.Lock()

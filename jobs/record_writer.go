@@ -115,6 +115,7 @@ func (r *recorder) writeInTx(ctx context.Context, tx *store.Store, group []resul
 	}
 	inBulk, err := tx.Attempts().FinishMany(ctx, withoutProgress, until)
 
+	// The results that FinishMany has left take statements of their own.
 	outcomes := make(map[*execution]string, len(group))
 	for i := 0; i < len(group) && err == nil; i++ {
 		switch e := group[i].e; {
@@ -129,6 +130,7 @@ func (r *recorder) writeInTx(ctx context.Context, tx *store.Store, group []resul
 	return outcomes, err
 }
 
+// writeOne writes a single result with its progress, and returns the outcome that is stored.
 func writeOne(ctx context.Context, tx *store.Store, e *execution, row store.Result) (outcome string, err error) {
 	if p := e.latestProgress(); p != nil {
 		if err := tx.Attempts().KeepProgress(ctx, row.Attempt, *p); err != nil {

@@ -38,6 +38,7 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 		count[suspicionOf(j.Crashes)]++
 		worst = max(worst, suspicionOf(j.Crashes))
 	}
+
 	verdicts := make([]store.Verdict, len(jobs))
 	for i, j := range jobs {
 		v := store.Verdict{Crashes: j.Crashes + 1}
@@ -59,6 +60,7 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 			v.Crashes = max(v.Crashes, store.SuspectCrashes)
 			v.Uncounted = left <= 0
 		}
+
 		if v.Crashes >= store.SuspectCrashes { // the delay lets the crashed processes restart
 			v.Delay = min(10*time.Second<<min(v.Crashes-store.SuspectCrashes, 12), maxBackoff)
 		}

@@ -15,7 +15,7 @@ type nodeRecord struct {
 	beat   int64
 	since  time.Time // when this process first read that value of beat
 	report *deathReport
-	lapsed bool // its own side of the lease had run out at the last check
+	lapsed bool // at the last check, the lease had run out as the node itself counts it
 }
 
 // deathReport records that a node has left the cluster's view. The cluster can be wrong, for
@@ -56,6 +56,7 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 	for _, n := range nodes {
 		rec := cmp.Or(d.records[n.ID], &nodeRecord{beat: n.Beat, since: now})
 		records[n.ID] = rec
+
 		switch {
 		case alive == nil || slices.Contains(alive, n.Name):
 			rec.report = nil
@@ -68,13 +69,16 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 		case rec.report != nil && n.Beat != rec.beat:
 			rec.report.checks = 0
 		}
+
 		if n.Beat != rec.beat {
 			rec.beat = n.Beat
 			rec.since = now
 		}
+
 		if now.Sub(own.renewed) > t.heartbeatTimeout() {
 			continue // this process cannot write either, so the database may be at fault
 		}
+
 		silence := min(now.Sub(rec.since), now.Sub(own.steadySince))
 		expired := silence >= t.lease
 		rec.lapsed = silence >= t.lease-t.leaseMargin
@@ -88,20 +92,23 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 			outwaited := p.doubted && rec.lapsed
 			expired = expired || p.checks >= reportChecks || outwaited
 		}
+
 		if expired {
 			dead = append(dead, n)
 		}
 	}
+
 	d.records = records
 	d.members = alive
 	return dead, unconfirmed
 }
 
-// onlyReported reports whether a node that findDead has returned still has its lease.
+// onlyReported reports whether a node that findDead has returned still has its lease, so that only
+// the cluster's report counts against it.
 func (d *failureDetector) onlyReported(id string) bool { return !d.records[id].lapsed }
 
-// doubt makes such a node reported again, so that its checks start over. They end early if its
-// lease does.
+// doubt starts the checks of a reported node over, although findDead has returned it. They end
+// early if its lease does.
 func (d *failureDetector) doubt(id string) {
 	report := d.records[id].report
 	report.checks = 0

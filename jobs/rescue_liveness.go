@@ -17,7 +17,7 @@ import (
 var errLeaseExpired = fmt.Errorf("%w: the database did not accept this node's heartbeats", ErrStale)
 
 // liveness sends this process's heartbeats and keeps its lease. It is the owner's side of the
-// protocol that rescuer.go describes. The process is in one of two states:
+// protocol that rescue_rescuer.go describes. The process is in one of two states:
 //
 //	leased:  A heartbeat that was sent less than times.lease-times.leaseMargin ago was accepted.
 //	         The claimer may claim jobs.
@@ -86,18 +86,22 @@ func (l *liveness) evicted() {
 func (l *liveness) renew(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	own := &l.lease
 	now := time.Now()
 	if !now.Before(own.expires) {
 		l.wakeClaimer.send()
 		l.wakeStats.send()
 	}
+
+	// After a gap, the time in which this process may count the silence of others starts over.
 	if now.Sub(own.renewed) > l.times.heartbeatTimeout() {
 		own.steadySince = now
 		if !own.renewed.IsZero() {
 			own.lastFailure = now
 		}
 	}
+
 	own.expires = sent.Add(l.times.lease - l.times.leaseMargin)
 	own.renewed = now
 	own.err = nil
@@ -106,9 +110,13 @@ func (l *liveness) renew(sent time.Time) {
 	}
 }
 
-// expire cancels the running jobs if the lease has run out. It keeps them if the heartbeat only
-// waits for a long transaction on SQLite. That stalls the heartbeats of all processes, so none of
-// them counts the time against this one. A starved process first gets the time to read a response.
+// expire cancels the running jobs if the lease has run out. There are two exceptions.
+//
+// It keeps the jobs if the heartbeat only waits for a long transaction on SQLite. That stalls the
+// heartbeats of all processes, so none of them counts the time against this one.
+//
+// A starved process may have renewed its lease without having read the response yet, so it first
+// gets the time for that.
 func (l *liveness) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,6 +166,7 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 		Scheduling: l.scheduling(),
 		Working:    len(kinds) > 0 && connbudget.StandingOf(l.db) == connbudget.Healthy,
 	}
+
 	shortage := l.reserved.Shortage()
 	l.reserved.SetUrgent(l.attempts.hasRunning())
 
@@ -165,7 +174,9 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 		sent := time.Now()
 		found, err := s.Nodes().Heartbeat(ctx, node)
 		if err == nil && !found {
-			if registered { // The new row may be stored without a response, and would hide the eviction.
+			// The workers are cancelled first. The new row may be stored although its response is
+			// lost, and would then hide the eviction from the next heartbeat.
+			if registered {
 				l.evicted()
 			}
 			err = s.Nodes().Register(ctx, node)
@@ -184,6 +195,7 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 	if now := l.reserved.Shortage(); now != nil && shortage == nil {
 		l.log.Error("jobs: heartbeats have no connection of their own; raise MaxOpenConns", "error", now)
 	}
+
 	if err != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -211,6 +223,7 @@ func (l *liveness) run(ctx context.Context, registered bool) {
 		unlink()
 		cancel()
 		expiry.Reset(time.Until(l.currentLease().expires))
+
 		switch {
 		case ctx.Err() != nil:
 		case err != nil:

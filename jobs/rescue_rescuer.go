@@ -71,10 +71,12 @@ func (r *rescuer) run(ctx context.Context) {
 // stuck workers and for cancel requests. It returns the time until the next round.
 func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 	r.attempts.findStuck()
+
 	var alive []string
 	if r.cluster != nil {
 		alive = r.cluster.Alive()
 	}
+
 	idle := r.idle.covers(r.times.watch)
 	if alive != nil && !r.predecessorsDeleted {
 		idle = false
@@ -90,12 +92,14 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 			r.log.Info("jobs: rescuing the jobs of this node's previous process", "node", r.nodeName())
 		}
 	}
+
 	nodes, err := r.otherNodes(ctx)
 	if err != nil {
 		return 0, err
 	}
 	dead, unconfirmed := r.detector.findDead(nodes, alive, r.liveness.currentLease(), r.times, time.Now())
 	dead = slices.DeleteFunc(dead, func(n store.Node) bool { return r.mayBeBusy(ctx, n) })
+
 	wait := r.times.watch
 	if unconfirmed {
 		wait = min(wait, r.times.fastHeartbeat/2)
@@ -113,7 +117,8 @@ func (r *rescuer) mayBeBusy(ctx context.Context, n store.Node) bool {
 	if r.rescueSilent || !r.detector.onlyReported(n.ID) {
 		return false
 	}
-	// The port of a dead member refuses connections. Its lock can outlast it behind a pooler.
+	// The cluster calls a member dead if its port refuses connections. Its presence lock can
+	// outlast it behind a pooler, and then proves nothing.
 	if c, ok := r.cluster.(interface{ Fate(id string) string }); ok && c.Fate(n.Name) == "dead" {
 		return false
 	}
@@ -161,19 +166,25 @@ func (r *rescuer) evictExpired(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	watch := r.times.heartbeatTimeout()
 	if deadline, ok := ctx.Deadline(); ok {
 		watch = min(watch, time.Until(deadline)/2)
 	}
+
 	if r.store.Simulated() {
 		dead, _ := r.detector.findDead(nodes, nil, r.liveness.currentLease(), r.times, time.Now())
 		return r.evict(ctx, dead)
 	}
+
 	nodes = slices.DeleteFunc(nodes, func(n store.Node) bool { return n.AgeUS < r.times.lease.Microseconds() })
 	began := time.Now()
 	if len(nodes) == 0 || backoff.Sleep(ctx, watch) != nil {
 		return ctx.Err()
 	}
+
+	// If this process's own heartbeats have failed meanwhile, the silence of the others proves
+	// nothing.
 	if own := r.liveness.currentLease(); time.Since(own.renewed) > r.times.heartbeatTimeout() || own.lastFailure.After(began) {
 		return nil
 	}
@@ -187,6 +198,8 @@ func (r *rescuer) rescue(ctx context.Context) error {
 	if err != nil || len(orphans) == 0 {
 		return err
 	}
+
+	// The jobs of one process are judged together, because any of them may have crashed it.
 	byOwner := map[string][]store.Orphan{}
 	for _, o := range orphans {
 		local := defaultMaxAttempts
@@ -196,6 +209,8 @@ func (r *rescuer) rescue(ctx context.Context) error {
 		o.MaxAttempts = cmp.Or(o.MaxAttempts, o.WorkerMax, local)
 		byOwner[o.Owner] = append(byOwner[o.Owner], o)
 	}
+
+	// Jobs with the same verdict share their statements.
 	type group struct {
 		keep bool // a later call would not reach the same verdict
 		store.Verdict
@@ -229,6 +244,9 @@ func (r *rescuer) rescue(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// On MySQL, Rescue skips a job whose unique key is locked, and the key may never be free. If it
+	// has skipped a whole group, single jobs wait for their keys.
 	for g, n := range rescued {
 		if attempts := groups[g]; n == 0 {
 			err = errors.Join(err, r.keys.Each(r.store, len(attempts), func(i int) error {

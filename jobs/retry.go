@@ -39,6 +39,7 @@ func (res *result) applyPolicy(cause error) {
 	if policy == nil || res.outcome != store.OutRetryable {
 		return
 	}
+
 	failure := guard(func() error {
 		delay, retry := policy.NextRetry(res.e.counted(), cause)
 		res.delay = max(delay, 0)

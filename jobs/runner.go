@@ -26,7 +26,7 @@ type Runner struct {
 	tenantQueues sync.Map             // the served queues in which this process has enqueued for a tenant
 	rotations    map[string]*rotation // by queue; the claimers of successive Steps share them
 	stepping     chan struct{}        // holds a token during a Step
-	measureTurn  func() cpulag.Turn   // for the pacer; only tests change it
+	measureDelay func() cpulag.Turn   // for the pacer; only tests change it
 
 	// The services, which wire creates. Each Run or Step also has a claimer and a completer.
 	attempts   *attemptSet
@@ -76,6 +76,7 @@ func New(cfg Config) (*Runner, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Runner{
 		env: &env{
 			id:           rand.Text(),
@@ -89,13 +90,14 @@ func New(cfg Config) (*Runner, error) {
 			duty:         duty.Unshared{},
 			rescueSilent: cfg.RescueSilentNodes,
 		},
-		cfg:         cfg,
-		measureTurn: cpulag.TakeTurn,
-		drain:       drainDeadline{reached: make(chan struct{})},
-		rotations:   map[string]*rotation{},
-		stepping:    make(chan struct{}, 1),
-		workers:     newWorkerSet(cfg.Queues, cfg.NoWorkers),
+		cfg:          cfg,
+		measureDelay: cpulag.TakeTurn,
+		drain:        drainDeadline{reached: make(chan struct{})},
+		rotations:    map[string]*rotation{},
+		stepping:     make(chan struct{}, 1),
+		workers:      newWorkerSet(cfg.Queues, cfg.NoWorkers),
 	}
+
 	if defaultPace && cfg.Leader == nil {
 		r.duty = duty.Of(cfg.Cluster, cfg.DB, "jobs")
 	}
@@ -115,6 +117,8 @@ func (r *Runner) Run(ctx context.Context) error {
 		return err
 	}
 	defer r.life.Finish()
+
+	// acceptCtx ends when the Runner stops taking on work: at Shutdown, or at a hard stop.
 	acceptCtx, stop := context.WithCancel(ctx)
 	defer stop()
 	unlink := context.AfterFunc(ctx, stop)
@@ -128,6 +132,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		case <-acceptCtx.Done():
 		}
 	})
+
 	if err := r.awaitTables(acceptCtx); err != nil {
 		if acceptCtx.Err() != nil {
 			return nil
@@ -137,6 +142,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	if !r.enter(modeRun) {
 		return errors.New("jobs: Run after Step: make a new Runner")
 	}
+
 	waitForLines := r.recorder.lines.detach()
 	defer waitForLines()
 	defer r.notifier.listen()()
@@ -148,14 +154,17 @@ func (r *Runner) Run(ctx context.Context) error {
 	pacer := r.newPacer()
 	supportCtx, stopSupport := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSupport()
+
 	support.Go(func() { r.liveness.run(supportCtx, false) })
 	support.Go(func() { r.rescuer.run(supportCtx) })
 	support.Go(func() { r.stats.run(supportCtx) })
 	support.Go(func() { r.notifier.run(supportCtx) })
 	support.Go(func() { r.schedules.registerLoop(supportCtx) })
 	support.Go(func() { r.failures.run(supportCtx) })
+
 	var completing sync.WaitGroup
 	completing.Go(func() { r.newCompleter(ctx).run(r.executor.results) })
+
 	producers.Go(func() { r.maintainer.pruneLoop(acceptCtx) })
 	producers.Go(func() { r.promoter.run(acceptCtx) })
 	producers.Go(func() { r.promoter.slots.run(acceptCtx) })
@@ -166,6 +175,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			producers.Go(func() { r.schedules.standInLoop(acceptCtx, r.stats) })
 		}
 	}
+
 	if _, kinds := r.workers.serves(); len(kinds) > 0 {
 		support.Go(func() { pacer.run(supportCtx) })
 		c := r.newClaimer(ctx, pacer.add)
@@ -173,6 +183,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		r.warnOfDedicatedWorkers(len(c.calls.kinds))
 		producers.Go(func() { c.run(acceptCtx) })
 	}
+
 	if r.cfg.ClaimInterval > 0 {
 		support.Go(func() { r.announcer.ticker.run(supportCtx) })
 	}
@@ -182,10 +193,12 @@ func (r *Runner) Run(ctx context.Context) error {
 			producers.Go(func() { r.announcer.run(acceptCtx) })
 		}
 	}
+
 	r.duty.Offer(!r.cfg.NoScheduler)
 	<-acceptCtx.Done()
 	r.duty.Offer(false)
 	producers.Wait()
+
 	drained := make(chan struct{})
 	watchers.Go(func() { // cancels the workers if the drain takes too long
 		select {
@@ -196,9 +209,11 @@ func (r *Runner) Run(ctx context.Context) error {
 	})
 	pacer.workers.Wait()
 	close(drained)
+
 	close(r.executor.results)
 	completing.Wait()
 	r.executor.progressWrites.Wait()
+
 	stopSupport()
 	support.Wait()
 	r.leave(ctx)
@@ -216,6 +231,7 @@ func (r *Runner) leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		timeout = r.times.lastTry
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	if err := r.liveness.deregister(ctx); err != nil {
@@ -241,10 +257,12 @@ func (r *Runner) awaitTables(ctx context.Context) error {
 			r.dbErrors.clear(op)
 			return err
 		}
+
 		r.reportError(op, err)
 		if _, statement := errors.AsType[*migrate.Error](err); streak.Hopeless(r.dialect, err) && statement {
 			return err
 		}
+
 		if backoff.Sleep(ctx, backoff.Delay(n, 100*time.Millisecond, 3*time.Second)) != nil {
 			return ctx.Err()
 		}

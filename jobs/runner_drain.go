@@ -29,6 +29,7 @@ func (d *drainDeadline) follow(ctx context.Context) (stop func()) {
 		d.at.Store(&at)
 		grace = min(grace, left/8)
 	}
+
 	unlink := context.AfterFunc(ctx, func() {
 		d.once.Do(func() { d.grace.Store(&grace); close(d.reached) })
 	})

@@ -55,7 +55,7 @@ type times struct {
 	leave      time.Duration // the timeout for deleting this node's row at the end of Run or Step
 	lastTry    time.Duration // the timeout for a write that must not delay a stop or a failing call
 	progress   time.Duration // how long Progress waits for the database
-	census     time.Duration // how long a census may keep the claimer from its other queues
+	tenantScan time.Duration // how long a tenant scan may keep the claimer from its other queues
 }
 
 var defaultTimes = times{
@@ -71,7 +71,7 @@ var defaultTimes = times{
 	record:        10 * time.Second,
 	leave:         5 * time.Second,
 	lastTry:       time.Second,
-	census:        time.Second,
+	tenantScan:    time.Second,
 	lateResult:    health.StallAfter,
 	// The worker's own transaction may have the pool's last connection, or SQLite's write lock.
 	progress: time.Second,
@@ -91,11 +91,11 @@ func init() {
 		t.lastTry = time.Minute
 		t.stuck = time.Minute
 		t.progress = time.Minute
-		t.census = time.Minute
+		t.tenantScan = time.Minute
 		t.lateResult = stretch.Timeout
 		r.store.IdleTimeout = stretch.Timeout
 		r.store.BatchWait = stretch.Timeout
-		r.measureTurn = func() cpulag.Turn { return cpulag.Turn{Queue: cpulag.TakeTurn().Queue} }
+		r.measureDelay = func() cpulag.Turn { return cpulag.Turn{Queue: cpulag.TakeTurn().Queue} }
 	})
 }
 
@@ -135,7 +135,7 @@ func tracked(p *health.Progress, fn func(context.Context) (time.Duration, error)
 	}
 }
 
-// maxRest is the longest that a Runner leaves a poll to an older member.
+// maxRest is the longest time for which a Runner leaves a poll to an older member of the cluster.
 const maxRest = 5 * time.Second
 
 // sharedLoop is like loopUnless, but skips only while an older member makes the same poll.
@@ -165,7 +165,9 @@ func (e *env) loopUnless(
 		if ctx.Err() != nil {
 			return
 		}
+
 		if err != nil {
+			// The round is about to be repeated, so a first deadlock is no reason for a warning.
 			if failed == 0 && dialect.Is(err, dialect.Deadlock) {
 				e.reportDeadlock(op, err)
 			} else {
@@ -177,10 +179,12 @@ func (e *env) loopUnless(
 			failed++
 			continue
 		}
+
 		if failed > 0 {
 			e.dbErrors.clear(op)
 		}
 		failed = 0
+
 		for waiting := wait > 0; waiting; {
 			select {
 			case <-time.After(wait):

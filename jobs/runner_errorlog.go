@@ -29,48 +29,50 @@ type opError struct {
 // add records an error and reports whether it deserves a warning. An outage fails all operations,
 // so only its first error does. A permanent error, such as a missing privilege, always does, unless
 // it repeats.
-func (f *errorLog) add(op string, err error, permanent bool) (first bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	first = len(f.byOp) == 0 || (permanent && !f.byOp[op].permanent)
-	if f.byOp == nil {
-		f.byOp = map[string]opError{}
+func (l *errorLog) add(op string, err error, permanent bool) (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	first = len(l.byOp) == 0 || (permanent && !l.byOp[op].permanent)
+	if l.byOp == nil {
+		l.byOp = map[string]opError{}
 	}
-	f.count = f.count + 1
-	f.lastAt = time.Now()
-	f.byOp[op] = opError{err, f.lastAt, permanent}
+
+	l.count = l.count + 1
+	l.lastAt = time.Now()
+	l.byOp[op] = opError{err, l.lastAt, permanent}
 	return first
 }
 
 // countOnly records an error that Check does not report.
-func (f *errorLog) countOnly() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.count++
-	f.lastAt = time.Now()
+func (l *errorLog) countOnly() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.count++
+	l.lastAt = time.Now()
 }
 
 // clear records that an operation has succeeded.
-func (f *errorLog) clear(op string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.byOp, op)
+func (l *errorLog) clear(op string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byOp, op)
 }
 
 // expire is called after an accepted heartbeat, which shows that an outage is over. That says
 // nothing about permanent errors, so they stay until they have not recurred for the given time.
-func (f *errorLog) expire(age time.Duration) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	maps.DeleteFunc(f.byOp, func(_ string, x opError) bool { return !x.permanent || time.Since(x.at) > age })
+func (l *errorLog) expire(age time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.byOp, func(_ string, x opError) bool { return !x.permanent || time.Since(x.at) > age })
 }
 
 // latest returns the newest error, or nil.
-func (f *errorLog) latest() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (l *errorLog) latest() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	var newest opError
-	for _, x := range f.byOp {
+	for _, x := range l.byOp {
 		if x.at.After(newest.at) {
 			newest = x
 		}
@@ -79,10 +81,10 @@ func (f *errorLog) latest() error {
 }
 
 // history returns the number of errors so far and the time of the last one.
-func (f *errorLog) history() (count int64, lastAt time.Time) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.count, f.lastAt
+func (l *errorLog) history() (count int64, lastAt time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.count, l.lastAt
 }
 
 // reportError logs a database error of a background operation and keeps it for Check.

@@ -27,6 +27,7 @@ func (m *maintainer) pruneLoop(ctx context.Context) {
 func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error) {
 	more := false
 	did := func(again bool, failure error) { more, err = more || again, cmp.Or(err, failure) }
+
 	for i := range m.retentions {
 		did(m.store.Control().Prune(ctx, &m.retentions[i]))
 	}
@@ -34,6 +35,7 @@ func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error)
 	did(m.store.Batches().PruneMembers(ctx))
 	did(m.store.Inserts().PrunePeriods(ctx, m.keep))
 	did(m.store.Tenants().PruneTenants(ctx))
+
 	if more {
 		return 20 * time.Millisecond, err
 	}

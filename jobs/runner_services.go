@@ -11,29 +11,31 @@ import (
 )
 
 // A Runner is a set of services. Each owns one duty with its state, and none refers to the Runner.
-// An ordinary job passes through the first seven in order:
+// An ordinary job passes through the first seven in order. The second column has the files:
 //
-//	promoter         makes waiting jobs ready
-//	slotPromoter     does so for the jobs that wait for their schedule
-//	claimer          claims ready jobs for free workers
-//	pacer            holds back jobs that would overbook the processors
-//	executor         runs the workers
-//	completer        batches the results, and retries those that are locked or have failed
-//	recorder         writes the results
-//	attemptSet       tracks the attempts from the claim until the result is written
-//	liveness         sends heartbeats and keeps this process's lease
-//	rescuer          evicts dead nodes and rescues their jobs
-//	scheduleService  stores schedules and inserts their slots
-//	maintainer       deletes old jobs and builds indexes
-//	statsReader      reads the cluster-wide statistics
-//	sweeper          repairs waiting jobs that nobody has released, for the promoter
-//	failureReporter  calls Config.OnFailure
-//	tables           applies the migrations
-//	notifier         wakes the services here and on other nodes
-//	announcer        wakes only as many nodes as a single new job needs
-//	claimTicker      wakes them once per Config.ClaimInterval instead
+//	promoter         promote_*   makes waiting jobs ready
+//	slotPromoter     promote_*   does so for the jobs that wait for their schedule
+//	claimer          claim_*     claims ready jobs for free workers
+//	pacer            pace_*      holds back jobs that would overbook the processors
+//	executor         exec_*      runs the workers
+//	completer        record_*    batches the results, and retries locked or failed ones
+//	recorder         record_*    writes the results
+//	attemptSet       exec_*      tracks the attempts from the claim until the result is written
+//	liveness         rescue_*    sends heartbeats and keeps this process's lease
+//	rescuer          rescue_*    evicts dead nodes and rescues their jobs
+//	scheduleService  schedule_*  stores schedules and inserts their slots
+//	maintainer       runner_*    deletes old jobs and builds indexes
+//	statsReader      stats_*     reads the cluster-wide statistics
+//	sweeper          promote_*   repairs waiting jobs that nobody has released, for the promoter
+//	failureReporter  record_*    calls Config.OnFailure
+//	tables           runner_*    applies the migrations
+//	notifier         notify_*    wakes the services here and on other nodes
+//	announcer        notify_*    wakes only as many nodes as a single new job needs
+//	claimTicker      notify_*    wakes them once per Config.ClaimInterval instead
 //
-// All SQL is in package store, whose state.go describes the states of a job's row.
+// The files without a prefix have the API. claim_design.go and pace_design.go describe the claimer
+// and the pacer, and the comment of rescuer describes the recovery from a crash. All SQL is in
+// package store, whose state.go describes the states of a job's row.
 
 // wire creates the services that last as long as the Runner.
 func (r *Runner) wire() {
@@ -55,6 +57,7 @@ func (r *Runner) wire() {
 		busyDedicated: map[string]bool{},
 		noDedicated:   r.cfg.NoDedicatedWorkers,
 	}
+
 	r.notifier = &notifier{
 		env:           r.env,
 		attempts:      r.attempts,
@@ -68,6 +71,7 @@ func (r *Runner) wire() {
 	}
 	ticker := &claimTicker{interval: r.cfg.ClaimInterval, notifier: r.notifier, wakeup: newSignal()}
 	r.announcer = &announcer{env: r.env, ticker: ticker, notifier: r.notifier, attempts: r.attempts, jobs: make(chan newJob)}
+
 	r.schedules = &scheduleService{
 		env:          r.env,
 		leader:       r.cfg.Leader,
@@ -77,8 +81,10 @@ func (r *Runner) wire() {
 		wakeLiveness: beat,
 	}
 	r.schedules.scheduler = scheduler.New(r.store, r.log, r.poll, r.schedules.announce)
+
 	r.tables = &tables{env: r.env, stopping: r.life.Stopping()}
 	r.failures = &failureReporter{env: r.env, hook: r.cfg.OnFailure, wakeup: failures}
+
 	sweeper := &sweeper{env: r.env, passes: map[store.Sweep]*store.Cursor{}}
 	slots := &slotPromoter{env: r.env, notifier: r.notifier, wakeup: newSignal(), wakePromoter: promote, wakeClaimer: claim}
 	r.promoter = &promoter{
@@ -91,6 +97,7 @@ func (r *Runner) wire() {
 		attempts:    r.attempts,
 		keys:        store.KeyWaiter{Pause: 2 * time.Second},
 	}
+
 	r.liveness = &liveness{
 		env:         r.env,
 		host:        host,
@@ -112,6 +119,7 @@ func (r *Runner) wire() {
 		wakeup:   watch,
 		keys:     store.KeyWaiter{Pause: 5 * time.Second},
 	}
+
 	r.executor = &executor{
 		env:         r.env,
 		workers:     r.workers,
@@ -129,6 +137,7 @@ func (r *Runner) wire() {
 		clusterLimits: r.cfg.ClusterLimits,
 		lines:         &resultLog{log: r.log},
 	}
+
 	r.maintainer = &maintainer{env: r.env, keep: r.cfg.Keep, retentions: store.Retentions(r.cfg.Keep, r.cfg.KeepByState)}
 	r.stats = &statsReader{
 		env:             r.env,
@@ -143,9 +152,10 @@ func (r *Runner) wire() {
 // newClaimer returns the claimer for one Run or Step. It calls start for each claimed job.
 func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, *execution)) *claimer {
 	_, kinds := r.workers.serves()
-	for _, turn := range r.rotations {
-		turn.restart()
+	for _, rotation := range r.rotations {
+		rotation.restart()
 	}
+
 	c := &claimer{
 		env:           r.env,
 		executor:      r.executor,
@@ -164,6 +174,7 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 		changes:       &r.notifier.changes,
 		announcer:     r.announcer,
 	}
+
 	for _, kind := range kinds {
 		most := min(r.workers.of(kind).opts.MaxAttempts, math.MaxInt32)
 		c.kinds = append(c.kinds, store.Kind{Name: kind, MaxAttempts: most})
@@ -171,9 +182,10 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 			c.calls.kinds = append(c.calls.kinds, c.kinds[len(c.kinds)-1])
 		}
 	}
+
 	if r.cfg.NoDedicatedWorkers && len(c.calls.kinds) > 0 {
 		c.calls.shared = true
-		c.calls.passed = map[string]bool{}
+		c.calls.bypassed = map[string]bool{}
 		c.calls.searchAgain() // A backlog may be waiting already.
 	}
 	return c

@@ -30,6 +30,7 @@ func (t *tables) apply(ctx context.Context) error {
 	if t.ready.Load() {
 		return nil
 	}
+
 	err := migrate.Options{Logger: t.log}.Apply(ctx, t.db, "jobs", Migrations())
 	if err == nil {
 		err = t.store.Schema().Inspect(ctx)
@@ -37,6 +38,7 @@ func (t *tables) apply(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("jobs: %w", err)
 	}
+
 	t.ready.Store(true)
 	return nil
 }
@@ -47,6 +49,7 @@ func (t *tables) await(ctx context.Context) error {
 	if t.ready.Load() {
 		return nil
 	}
+
 	if ctx.Err() == nil {
 		m := t.start(context.WithoutCancel(ctx))
 		select {
@@ -58,15 +61,18 @@ func (t *tables) await(ctx context.Context) error {
 	return fmt.Errorf("jobs: wait for the migrations: %w", ctx.Err())
 }
 
+// start returns the migration that is in progress, and starts one if there is none.
 func (t *tables) start(ctx context.Context) *migration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current != nil {
 		return t.current
 	}
+
 	m := &migration{done: make(chan struct{})}
 	t.current = m
 	ctx, cancel := context.WithCancel(ctx)
+
 	go func() {
 		select {
 		case <-t.stopping:
@@ -74,6 +80,7 @@ func (t *tables) start(ctx context.Context) *migration {
 		}
 		cancel()
 	}()
+
 	go func() {
 		defer close(m.done)
 		m.err = t.apply(ctx)

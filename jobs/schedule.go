@@ -92,10 +92,14 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 	if r.closed() {
 		return ErrClosed
 	}
+
 	e, err := newEntry(name, spec, args, opts)
 	if err != nil {
 		return err
 	}
+
+	// If the name is taken, another process may have removed the schedule since. That shows only in
+	// the database.
 	if !r.schedules.scheduler.Add(e) {
 		ctx, cancel := context.WithTimeout(context.Background(), r.times.queryTimeout)
 		defer cancel()
@@ -106,6 +110,7 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 			return fmt.Errorf("jobs: schedule %q is registered already in this process: use SetSchedule to change it", name)
 		}
 	}
+
 	r.schedules.wakeRegister.send()
 	return nil
 }
@@ -117,10 +122,12 @@ func (r *Runner) SetSchedule(ctx context.Context, name string, spec Spec, args A
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	e, err := newEntry(name, spec, args, opts)
 	if err != nil {
 		return err
 	}
+
 	if err := r.schedules.scheduler.Set(ctx, e); err != nil {
 		return fmt.Errorf("jobs: set schedule %q: %w", name, err)
 	}
@@ -138,12 +145,14 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 	bad := func(format string, a ...any) {
 		errs = append(errs, fmt.Errorf("jobs: schedule %q: "+format, append([]any{name}, a...)...))
 	}
+
 	if err := validName(name); err != nil {
 		bad("the name: %w", err)
 	}
 	if err := spec.Err(); err != nil {
 		bad("%w", err)
 	}
+
 	if o.TimeZone == "Local" {
 		bad(`TimeZone is "Local": name one, nodes may differ`)
 	} else if _, err := time.LoadLocation(o.TimeZone); err != nil {
@@ -152,6 +161,7 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 	if o.TimeZone != "" && spec.rule.Interval > 0 {
 		bad("TimeZone is %q: an interval has none, leave it out", o.TimeZone)
 	}
+
 	if o.CatchUp.n < 0 || o.CatchUp.n > 1000 {
 		bad("CatchUp is All(%d): use 1 to 1,000", max(o.CatchUp.n, 0))
 	}
@@ -160,12 +170,14 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 	} else if o.CatchUp.n > 1 && (o.Overlap == OverlapSkip || o.Overlap == OverlapReplace) {
 		bad("CatchUp is All(%d) and Overlap would drop all but one: use OverlapQueue or OverlapAllow", o.CatchUp.n)
 	}
+
 	if o.Jitter < 0 || o.Jitter > 24*time.Hour {
 		bad("Jitter is %v: use 0 to 24h", o.Jitter)
 	}
 	if o.StartDeadline != 0 && o.StartDeadline < time.Second {
 		bad("StartDeadline is %v: use at least 1s, or 0 for none", o.StartDeadline)
 	}
+
 	in, err := prepareJob(args, &EnqueueOptions{Queue: o.Queue, Priority: o.Priority, MaxAttempts: o.MaxAttempts, LimitKey: o.LimitKey, LimitMax: o.LimitMax})
 	if err != nil {
 		bad("%w", err)
@@ -173,6 +185,7 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
+
 	s := &scheduler.Entry{
 		Enabled: o.Enabled,
 		Schedule: store.Schedule{
@@ -193,6 +206,7 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 			DeadlineUS:  o.StartDeadline.Microseconds(),
 		},
 	}
+
 	switch {
 	case o.CatchUp.skip:
 		s.CatchUp = scheduler.CatchUpSkip
@@ -209,6 +223,7 @@ func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	err := ErrNotFound
 	if validName(name) == nil {
 		err = r.schedules.scheduler.Remove(ctx, name)
@@ -216,6 +231,7 @@ func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("jobs: unschedule %q: %w", name, err)
 	}
+
 	r.schedulesChanged()
 	return nil
 }
@@ -233,12 +249,14 @@ func (r *Runner) RunNow(ctx context.Context, schedule string) error {
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	if err := r.schedules.ensureStored(ctx, schedule); err != nil {
 		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
 	}
 	if err := r.store.Schedules().RunNow(ctx, schedule); err != nil {
 		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
 	}
+
 	r.notifier.wake(topicDue)
 	return nil
 }
@@ -258,6 +276,7 @@ func (r *Runner) PauseSchedule(ctx context.Context, schedule string, on bool) er
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
+
 	err := r.schedules.ensureStored(ctx, schedule)
 	if err == nil {
 		err = r.schedules.scheduler.Pause(ctx, schedule, on)
@@ -265,6 +284,7 @@ func (r *Runner) PauseSchedule(ctx context.Context, schedule string, on bool) er
 	if err != nil {
 		return fmt.Errorf("jobs: pause schedule %q: %w", schedule, err)
 	}
+
 	r.notifier.wake(topicTick)
 	return nil
 }

@@ -55,10 +55,12 @@ func (s *scheduleService) scheduleLoop(ctx context.Context) {
 		s.sharedLoop(ctx, "schedule", s.wakeTick, s.scheduler.NothingDueWithin, tracked(&s.ticking, s.tick))
 		return ctx.Err()
 	}
+
 	if s.leader == nil {
 		_ = lead(ctx, 0)
 		return
 	}
+
 	for n := 0; ctx.Err() == nil; n++ {
 		err := s.leader.LeadFenced(ctx, lead)
 		if ctx.Err() != nil {
@@ -71,6 +73,7 @@ func (s *scheduleService) scheduleLoop(ctx context.Context) {
 		} else {
 			s.log.Debug("jobs: leadership ended", "error", err)
 		}
+
 		if backoff.Sleep(ctx, backoff.Delay(min(n, 5), 20*time.Millisecond, time.Second)) != nil {
 			return
 		}

@@ -11,8 +11,8 @@ import (
 )
 
 // standInLoop inserts the slots of cron expressions with seconds that the leader leaves due, until
-// ctx ends. The leader may run one of the first two releases, which cannot read them. The loop
-// sends no query unless the latest statistics show such a schedule.
+// ctx ends. The leader may run 0.1.0, which cannot read such expressions. The loop sends no query
+// unless the latest statistics show such a schedule.
 func (s *scheduleService) standInLoop(ctx context.Context, stats *statsReader) {
 	hasSeconds := func(i ScheduleInfo) bool { return !i.Paused && strings.HasPrefix(i.Spec, cron.SecondsPrefix) }
 	s.loop(ctx, "schedule seconds", nil, func(ctx context.Context) (time.Duration, error) {

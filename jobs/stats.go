@@ -145,10 +145,12 @@ func (r *Runner) Stats() Stats {
 		AsOf:       snap.at,
 		Queues:     map[string]QueueRules{},
 	}
+
 	s.UnservedKinds = map[string]map[string]int64{}
 	for queue, kinds := range snap.unservedKinds {
 		s.UnservedKinds[queue] = maps.Clone(kinds)
 	}
+
 	var queues []string
 	r.mu.Lock()
 	s.Kinds = r.workers.stats()
@@ -157,6 +159,7 @@ func (r *Runner) Stats() Stats {
 	}
 	r.mu.Unlock()
 	s.Room, s.Running = r.attempts.stats(queues)
+
 	for queue, q := range r.promoter.queueRules() {
 		s.Queues[queue] = QueueRules{q.Paused, RateLimit{q.RateMax, time.Duration(q.RateUS) * time.Microsecond}}
 	}
@@ -164,6 +167,7 @@ func (r *Runner) Stats() Stats {
 		s.Queues["*"] = QueueRules{true, s.Queues["*"].RateLimit}
 		delete(s.Queues, store.AllQueues)
 	}
+
 	s.Scheduling = r.schedules.scheduling.Load()
 	s.Succeeded, s.Warned, s.Failed = c.succeeded.Load(), c.warned.Load(), c.failed.Load()
 	s.Retried, s.Cancelled, s.Skipped = c.retried.Load(), c.cancelled.Load(), c.skipped.Load()

@@ -21,11 +21,13 @@ func (r *statsReader) checkCapacity(ctx context.Context, s *snapshot) {
 		!slices.ContainsFunc(kinds, func(kind string) bool { return !r.workers.of(kind).dedicated }) {
 		return
 	}
+
 	last := r.latest()
 	s.connLimit = last.connLimit
 	if s.connLimit == 0 {
 		s.connLimit = r.store.Reports().ConnectionLimit(ctx)
 	}
+
 	workers := 0
 	nodes := 0
 	for _, queue := range queues {
@@ -36,6 +38,7 @@ func (r *statsReader) checkCapacity(ctx context.Context, s *snapshot) {
 			nodes++
 		}
 	}
+
 	if s.connLimit > 0 && nodes*(workers+ownConns) > s.connLimit {
 		s.overcommit = fmt.Sprintf("the pool has no MaxOpenConns, so %d workers can use up the %d connections "+
 			"that the database allows", nodes*workers, s.connLimit)

@@ -10,7 +10,7 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// listRate is the rows a second that an idle node spends on a long list of schedules.
+// listRate is how many rows a second an idle node reads, on average, of a long list of schedules.
 const listRate = 100
 
 // A scheduleList is a snapshot's copy of all schedules.

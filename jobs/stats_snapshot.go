@@ -35,7 +35,7 @@ type snapshot struct {
 	nodes                   []NodeInfo
 	oldSnapshot             bool      // of the database; see floors
 	slowSnapshot            bool      // it is old enough for Check to warn
-	snapshotSought          time.Time // on MySQL
+	snapshotSought          time.Time // when findOldSnapshot last queried MySQL
 	connLimit               int       // see store.Reports.ConnectionLimit
 	overcommit              string    // see checkCapacity
 	at                      time.Time
@@ -81,12 +81,14 @@ func (r *statsReader) refresh(ctx context.Context) (time.Duration, error) {
 	if left > 0 {
 		return left, nil
 	}
+
 	err := r.readSnapshot(ctx)
 	return min(max(10*time.Since(began), snapshotAge/2), 3*snapshotAge), err
 }
 
-// findOldSnapshot ignores errors, because the server may hide its sessions. Frequent readers keep
-// InnoDB from refreshing its list of transactions, so MySQL is asked only once a minute.
+// findOldSnapshot sets the fields of s that describe an old snapshot of the database. It ignores
+// errors, because the server may hide its sessions. Frequent readers keep InnoDB from refreshing
+// its list of transactions, so MySQL is queried only once a minute.
 func (r *statsReader) findOldSnapshot(ctx context.Context, s *snapshot) {
 	if r.dialect == dialect.MySQL {
 		last := r.latest()
@@ -101,6 +103,7 @@ func (r *statsReader) findOldSnapshot(ctx context.Context, s *snapshot) {
 	s.slowSnapshot, _ = r.store.Reports().OldSnapshot(ctx, 50_000, time.Minute)
 }
 
+// readSnapshot reads a new snapshot and stores it.
 func (r *statsReader) readSnapshot(ctx context.Context) error {
 	s := snapshot{
 		live:          map[string]int64{},
@@ -110,10 +113,12 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 		unservedKinds: map[string]map[string]int64{},
 		at:            time.Now(),
 	}
+
 	rules, err := r.store.Queues().QueueRules(ctx)
 	if err != nil {
 		return err
 	}
+
 	nodes, err := r.store.Nodes().All(ctx)
 	if err != nil {
 		return err
@@ -129,8 +134,10 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			Seen:       fromMicros(n.SeenUS),
 		})
 	}
+
 	r.findOldSnapshot(ctx, &s)
 	r.checkCapacity(ctx, &s)
+
 	counts, err := r.store.Reports().Counts(ctx, maxCounted)
 	if err != nil {
 		return err
@@ -146,6 +153,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			if rules.Paused(c.Queue) {
 				continue
 			}
+
 			s.oldest = max(s.oldest, time.Duration(c.OldestUS)*time.Microsecond)
 			if !s.served(c.Kind, c.Queue) {
 				s.unserved[c.Kind+"/"+c.Queue] += c.Jobs
@@ -156,6 +164,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			}
 		}
 	}
+
 	if s.list, err = r.readSchedules(connbudget.SideWork(ctx)); err != nil {
 		return err
 	}
@@ -175,12 +184,13 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 		}
 		s.schedules = append(s.schedules, i)
 	}
+
 	r.snapshot.Store(&s)
 	return nil
 }
 
 // served reports whether any node runs jobs of a kind in a queue. A working node that does not list
-// its kinds, as in the first release, is assumed to run all of them.
+// its kinds, as in 0.1.0 (d18ce92), is assumed to run all of them.
 func (s *snapshot) served(kind, queue string) bool {
 	return slices.ContainsFunc(s.nodes, func(n NodeInfo) bool {
 		return n.Working && (len(n.Kinds) == 0 || (slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue)))

@@ -36,6 +36,7 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	case <-ctx.Done():
 		return res, context.Cause(ctx)
 	}
+
 	if r.life.Closed() {
 		return res, ErrClosed
 	}
@@ -45,22 +46,26 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	if !r.enter(modeStep) {
 		return res, errors.New("jobs: Step: Run is in progress: use either Run or Step")
 	}
+
 	if _, err := r.schedules.flush(ctx); err != nil {
 		return res, err
 	}
 	if err := r.failures.register(ctx); err != nil {
 		return res, err
 	}
+
 	defer r.leave(ctx)
 	if err := r.liveness.heartbeat(ctx, false); err != nil {
 		return res, err
 	}
 	r.dbErrors.expire(r.times.heartbeatTimeout())
+
 	var beats sync.WaitGroup
 	defer beats.Wait()
 	alive, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	beats.Go(func() { r.liveness.run(alive, true) })
+
 	defer r.executor.progressWrites.Wait()
 	err = r.step(ctx, &res)
 	return res, err
@@ -78,11 +83,13 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 			completer.wait() // The jobs that wait for this result belong to this Step.
 		}
 	})
+
 	defer func() {
 		for queue := range c.rotations {
 			c.saveTurn(ctx, queue)
 		}
 	}()
+
 	if err := r.rescuer.evictExpired(ctx); err != nil {
 		return err
 	}
@@ -92,6 +99,8 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 	if _, err := r.stats.refresh(ctx); err != nil {
 		return err
 	}
+
+	// Each round may release further jobs, and so may the hook for failures.
 	r.promoter.sweeper.next = time.Time{}
 	for busy := true; busy; {
 		before := len(res.Ran)
@@ -108,6 +117,7 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 			return err
 		}
 	}
+
 	for again := true; again; {
 		wait, err := r.maintainer.pruneOnce(ctx)
 		if err != nil {
@@ -115,6 +125,9 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 		}
 		again = wait < time.Second
 	}
+
+	// The next work is the earliest of a slot, a delayed job, the end of a rate limit's wait and a
+	// failure to report.
 	slot, now, err := r.store.Schedules().NextSlot(ctx)
 	next := min(cmp.Or(slot, store.Never), r.promoter.last.NextUS)
 	for _, t := range c.throttled {
@@ -143,6 +156,7 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 			return err
 		}
 	}
+
 	p := r.promoter
 	for wait := time.Duration(0); wait == 0 || len(p.sweeper.passes) > 0; {
 		if len(p.sweeper.passes) > 0 {
@@ -152,12 +166,16 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 			return err
 		}
 	}
+
 	clear(c.throttled) // the clock may be simulated
 	ran := 0
 	open := c.openQueues()
-	if len(open) > 1 { // the promoter looks again only after a job of each queue, which may be long
+	if len(open) > 1 {
+		// The promoter looks for dependents again only after a job of each queue, which may take
+		// long. Until then, the recorder has to assume that there are some.
 		p.independent.Store(false)
 	}
+
 	for _, queue := range open {
 		for again := true; again && r.attempts.freeWorkers(queue) > 0; { // see SetConcurrency
 			n, err := c.claimInTurn(ctx, queue, 1)
@@ -173,6 +191,7 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 			}
 		}
 	}
+
 	if ran > 0 || !p.suspects.Load() {
 		return nil
 	}

@@ -34,15 +34,18 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 		if err == nil && j.State == store.Done {
 			j, err = r.store.Reports().Get(ctx, id)
 		}
+
 		createdUS = cmp.Or(createdUS, j.CreatedUS)
 		if err == nil && j.CreatedUS != createdUS {
 			err = ErrNotFound // a failover has lost the job, and another has its ID
 		}
+
 		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.dialect, err)
 		if err != nil && !final && !logged && ctx.Err() == nil && !streak.Doubtful() {
 			r.log.Warn("jobs: Wait cannot read its job and keeps trying", "job", id, "error", err)
 			logged = true
 		}
+
 		switch {
 		case err == nil && j.State == store.Done:
 			return infoOf(j), nil

@@ -33,7 +33,7 @@ type worker struct {
 	timeout error // the cause of a context that has reached opts.Timeout
 	run     func(ctx context.Context, e *execution) error
 	// dedicated lets one job of the kind run beyond the default queue's concurrency. With
-	// Config.NoDedicatedWorkers, it only lets that job pass the backlog.
+	// Config.NoDedicatedWorkers, it only lets that job bypass the backlog.
 	dedicated bool
 
 	mu    sync.Mutex
@@ -128,10 +128,12 @@ func AddWorker[A Args](r *Runner, fn func(ctx context.Context, job *Job[A]) erro
 	if fn == nil {
 		return errors.New("jobs: AddWorker: the function is nil")
 	}
+
 	kind, err := kindOf[A]()
 	if err != nil {
 		return fmt.Errorf("jobs: AddWorker: %w", err)
 	}
+
 	var o WorkerOptions
 	if opts != nil {
 		o = *opts
@@ -139,6 +141,7 @@ func AddWorker[A Args](r *Runner, fn func(ctx context.Context, job *Job[A]) erro
 	if o.MaxAttempts < 0 || o.Backoff < 0 {
 		return fmt.Errorf("jobs: AddWorker %q: MaxAttempts is %d and Backoff %v: use 0 or more", kind, o.MaxAttempts, o.Backoff)
 	}
+
 	return r.addWorker("AddWorker", kind, newWorker(o, func(ctx context.Context, e *execution) error {
 		job := &Job[A]{ID: e.id, Attempt: int(e.attempt - e.uncounted), e: e}
 		if e.dueUS != 0 {
@@ -166,6 +169,7 @@ func newWorker(opts WorkerOptions, run func(context.Context, *execution) error) 
 	if nilcheck.IsNil(w.opts.RetryPolicy) {
 		w.opts.RetryPolicy = nil
 	}
+
 	w.timeout = fmt.Errorf("%w after %v", errTimeout, w.opts.Timeout)
 	return w
 }
@@ -182,6 +186,7 @@ func (r *Runner) addWorker(call, kind string, w *worker) error {
 	case r.workers.of(kind) != nil:
 		return fmt.Errorf("jobs: %s: kind %q has a worker already", call, kind)
 	}
+
 	r.workers.change(func(v *workerView) { v.byKind[kind] = w })
 	return nil
 }
@@ -193,6 +198,7 @@ func kindOf[A Args]() (kind string, err error) {
 			err = fmt.Errorf("the Kind of a zero value panics (%v): give Kind a value receiver and use the value type", p)
 		}
 	}()
+
 	var a A
 	kind = a.Kind()
 	if err := validName(kind); err != nil {

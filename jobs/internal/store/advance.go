@@ -21,6 +21,7 @@ func (s Batches) advanceBatches(ctx context.Context, removed []edge) error {
 	if len(removed) == 0 {
 		return nil
 	}
+
 	member := map[int64]int64{}
 	for _, e := range removed {
 		member[e.job] = e.after
@@ -62,6 +63,8 @@ func (s Batches) advance(ctx context.Context, after map[int64]int64) error {
 
 		fromStart := map[int64]int64{}
 		for _, p := range pages {
+			// The page counts for a pass only if it begins at the first member, or where the pass
+			// has stopped.
 			inPass := after[p.batch] == 0 || reached[p.batch] == number(after[p.batch])
 			mark := ""
 			switch {
@@ -75,7 +78,7 @@ func (s Batches) advance(ctx context.Context, after map[int64]int64) error {
 			case inPass:
 				finished = append(finished, p.batch)
 			default:
-				fromStart[p.batch] = 0
+				fromStart[p.batch] = 0 // Earlier members may be unfinished, so a pass begins.
 				continue
 			}
 

@@ -43,8 +43,9 @@ func (s Attempts) Server(ctx context.Context) (server string, err error) {
 }
 
 // isIntact is isAttempt for the writes that build on the worker's earlier pieces of work, which a
-// failover may have lost with their checkpoints. On the same server, another checkpoint only shows
-// that the worker has rolled back.
+// failover may have lost with their checkpoints. On another server, the row must therefore have the
+// worker's last checkpoint. On the same server, another checkpoint only shows that the worker has
+// rolled back.
 func (s Attempts) isIntact(a Attempt) (where string, args []any) {
 	if a.Server == "" {
 		return isAttempt, a.args()

@@ -33,7 +33,8 @@ const advisoryClass = `1852402277`
 func batchGate(batch int64) string { return advisoryClass + `,` + number(batch%1024) }
 
 // holdBatch keeps a batch from finishing until the transaction ends. A batch that has finished
-// still accepts jobs while a member runs, as one does that was retried. A cancelled one does not.
+// still accepts jobs while one of its members runs, as a retried member may. A cancelled batch
+// accepts none.
 func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 	var state State
 	var hold Hold
@@ -43,6 +44,9 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 	}
 	err := notFound(s.one(ctx, `SELECT state, held, outcome FROM {by_id} WHERE id=?`+gate+` {share}`,
 		[]any{batch}, &state, &hold, &outcome))
+
+	// A callback that is no longer held for its members has been released or cancelled, if the job
+	// is a callback at all.
 	if err == nil && (state != Blocked || (hold != ForMembers && hold != ForBatch)) {
 		if err = s.isBatch(ctx, batch); err == nil && outcome == OutCancelled {
 			err = ErrBatchFinished
@@ -54,6 +58,7 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 			err = ErrBatchFinished
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("batch %d: %w", batch, err)
 	}
@@ -61,8 +66,9 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 }
 
 // withBatch runs fn in a transaction whose lock on a callback waits only for the transactions that
-// are adding members now. Later ones wait behind it, and an open one may depend on them. A
-// transaction of the store's own therefore steps aside after BatchWait, which doubles each time.
+// are adding members now. Later ones wait behind it, and an open one may depend on them, so the
+// wait could last for ever. A transaction of the store's own therefore gives up after BatchWait,
+// lets the others pass, and tries again with twice that time.
 func (s Batches) withBatch(ctx context.Context, batch int64, fn func(tx *Store) error) error {
 	_, own := s.on.(beginner)
 	wait := s.BatchWait
@@ -80,9 +86,11 @@ func (s Batches) withBatch(ctx context.Context, batch int64, fn func(tx *Store) 
 					}
 				}
 			}
+
 			return fn(tx)
 		})
 	}
+
 	for {
 		err := s.acrossSwitchover(ctx, transact)
 		if own && dialect.Is(err, dialect.LockTimeout) {
@@ -121,6 +129,7 @@ func (s Batches) CloseBatch(ctx context.Context, batch int64) error {
 		} else if n == 0 {
 			return tx.Batches().isBatch(ctx, batch)
 		}
+
 		if _, ok := tx.on.(callerTx); ok { // the caller's snapshot may hide members
 			return tx.Batches().watchMembers(ctx, []edge{{batch, -batch}}) // no job has that ID, so Drain moves on
 		}
@@ -134,11 +143,13 @@ func (s Batches) rewatch(ctx context.Context, batches []heldJob) (n int, err err
 	for i, b := range batches {
 		ids[i] = b.id
 	}
+
 	linked, err := s.ids(ctx, `SELECT job_id FROM nines_job_waits WHERE job_id IN (`+numbers(ids)+`)`)
 	ids = without(ids, linked)
 	if err != nil || len(ids) == 0 {
 		return 0, err
 	}
+
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		free, _, err := tx.lockFree(ctx, ids, nil)
 		n = len(free)
@@ -168,18 +179,23 @@ func (s Batches) PruneMembers(ctx context.Context) (more bool, err error) {
 	if len(batches) == 0 {
 		return false, err
 	}
+
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		where, emptied := `job_id IN (`+numbers(batches)+`)`, batches
 		page, err := collect(ctx, tx, (*edge).fields, `SELECT job_id, after_id FROM nines_job_edges WHERE `+where+`
 			ORDER BY job_id, after_id LIMIT `+s.limit(memberPage))
+
+		// A full page may end within a batch, whose event then stays for the next call.
 		if len(page) == memberPage {
 			last := page[memberPage-1]
 			emptied = slices.DeleteFunc(slices.Clone(batches), func(id int64) bool { return id >= last.job })
 			where = fmt.Sprintf(`job_id IN (%s) OR job_id=%d AND after_id<=%d`, numbers(append(emptied, 0)), last.job, last.after)
 		}
+
 		if err == nil {
 			err = tx.run(ctx, s.deleteFrom(`nines_job_edges`, `PRIMARY`)+where)
 		}
+
 		if err != nil || len(emptied) == 0 {
 			return err
 		}
@@ -195,6 +211,7 @@ func (s Batches) restartPasses(ctx context.Context, members []int64) error {
 	if len(batches) == 0 {
 		return err
 	}
+
 	return s.run(ctx, `UPDATE nines_job_edges`+s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``)+` SET last_outcome=NULL
 		WHERE job_id IN (`+numbers(distinct(batches))+`) AND after_id=0`)
 }
@@ -218,6 +235,7 @@ func (s Batches) Members(ctx context.Context, batch int64) (outcomes map[string]
 	if err := s.isBatch(ctx, batch); err != nil {
 		return nil, false, err
 	}
+
 	err = s.one(ctx, `SELECT state={blocked} AND held={for_members} FROM nines_jobs WHERE id=?`, []any{batch}, &open)
 	if err != nil {
 		return nil, false, notFound(err)

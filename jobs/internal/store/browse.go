@@ -12,11 +12,13 @@ func (s Reports) CountWindow(ctx context.Context, f Filter, window int64) (count
 	if err != nil || len(newest) == 0 || newest[0] <= f.Batch { // a batch is older than its members
 		return nil, 0, err
 	}
+
 	f.MinID = max(newest[0]-window+1, 0)
 	where, args, err := s.where(f)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	counts = map[string]int64{}
 	err = s.each(ctx, `SELECT o, count(*) FROM (SELECT CASE WHEN state<>{running} THEN outcome WHEN `+cancelRequested+
 		` THEN '`+OutCancelRequested+`' ELSE outcome END AS o FROM {by_id} WHERE id<=`+number(newest[0])+where+`) w GROUP BY o`,

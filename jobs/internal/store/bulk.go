@@ -31,6 +31,7 @@ func (s Control) selectJobs(ctx context.Context, f Filter, eligible string) (sel
 	if f.Limit < 0 || f.Before < 0 {
 		return sel, errors.New("Filter.Limit or Filter.Before is negative: use 0 for no bound")
 	}
+
 	where, args, err := s.Reports().where(f)
 	if err != nil {
 		return sel, err
@@ -38,6 +39,7 @@ func (s Control) selectJobs(ctx context.Context, f Filter, eligible string) (sel
 	if where == "" && f.Before == 0 {
 		return sel, errors.New("the Filter selects every job: set a field, such as States")
 	}
+
 	ids := f.IDs
 	f.IDs = nil // a job's ID cannot change
 	sel.and, sel.args, _ = s.Reports().where(f)
@@ -51,9 +53,12 @@ func (s Control) selectJobs(ctx context.Context, f Filter, eligible string) (sel
 			return sel, err
 		}
 	}
+
 	if ids != nil {
 		return sel, s.selectAmong(ctx, &sel, ids, f)
 	}
+
+	// No index narrows the search, so it reads the table in pages, from the newest job.
 	for before := cmp.Or(f.Before, Never); ; before = sel.ids[len(sel.ids)-1] {
 		const size = 10 * bulkBatch
 		page, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE id<`+number(before)+where+
@@ -98,6 +103,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		return s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+sel.and+
 			` `+and+` ORDER BY id `+lock, sel.args...)
 	}
+
 	keys := KeyWaiter{Pause: 8 * lockedPoll}
 	var callback int64
 	for left := sel.ids; len(left) > 0; {
@@ -106,6 +112,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		if callback != 0 {
 			batches = append(batches, []int64{callback})
 		}
+
 		for _, batch := range batches {
 			var locked []int64
 			var n int
@@ -117,6 +124,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 					return s.Batches().withBatch(ctx, callback, fn)
 				}
 			}
+
 			try := func(tx *Store) (err error) {
 				n = 0
 				locked, err = matching(tx, batch, `AND {key_free}`, lock)
@@ -125,6 +133,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 				}
 				return err
 			}
+
 			err := within(ctx, try)
 			for s.duplicateKey(err) || s.deadlock(err) || s.lockTimeout(err) { // an enqueue raced for a lock
 				if err = sleep(ctx, lockedPoll); err == nil {
@@ -134,7 +143,10 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 			if err != nil {
 				return total, err
 			}
+
 			total += n
+
+			// The jobs that still match but were not locked here are locked by another transaction.
 			batch = slices.DeleteFunc(batch, func(id int64) bool { return slices.Contains(locked, id) })
 			if batch, err = matching(s.Store, batch, ``, ``); err != nil {
 				return total, err
@@ -148,6 +160,9 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 			}
 			skipped = append(skipped, batch...)
 		}
+
+		// On MySQL the unique key of a skipped job may never be free, so single jobs wait for
+		// theirs.
 		var changed []int64
 		err := keys.Each(s.Store, len(skipped), func(i int) error {
 			n := 0
@@ -171,6 +186,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		if err != nil {
 			return total, err
 		}
+
 		left = without(skipped, changed)
 		if len(left) > 0 {
 			// Members that add jobs may never leave their callback free, so one of those waits.
@@ -203,6 +219,7 @@ func (s Control) DeleteMany(ctx context.Context, f Filter) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	err = s.acrossSwitchover(ctx, func() error {
 		err := s.Dependencies().linkAll(ctx)
 		if err == nil { // nodes of earlier releases cannot read the outcome of a deleted job
@@ -213,6 +230,7 @@ func (s Control) DeleteMany(ctx context.Context, f Filter) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	defer s.Events().settleEnded(ctx, slices.Clone(sel.ids))
 	return s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
 		if err := tx.Events().announce(ctx, ids, ` AND (`+unfinished+` OR order_turn IS NOT NULL)`+isAwaited); err != nil {

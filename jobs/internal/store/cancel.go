@@ -20,6 +20,7 @@ func (s Control) cancelWaiting(ctx context.Context, ids []int64, reason, and str
 	if len(ids) == 0 {
 		return nil, nil
 	}
+
 	where, args := s.hasID(ids)
 	jobs, err := collect(ctx, s, (*dependent).fields, `SELECT id, COALESCE(CASE WHEN held={for_links} THEN after_ids END,''), ''
 		FROM {by_id} WHERE `+where+` AND state+0<{running}`+and, args...)
@@ -53,6 +54,7 @@ func (s Control) cancel(ctx context.Context, ids []int64, reason, awaited string
 	if err == nil {
 		err = s.Events().announce(ctx, cancelled, awaited)
 	}
+
 	running = without(ids, cancelled)
 	if err == nil {
 		_, err = s.updateIDs(ctx, running, `cancel=1`, ` AND state+0={running}`)
@@ -66,6 +68,7 @@ func (s Control) cancelLater(ctx context.Context, ids []int64) (running []int64,
 	if len(ids) == 0 {
 		return nil, nil
 	}
+
 	running, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`) AND state+0={running}`)
 	if len(running) == 0 {
 		return nil, err
@@ -92,11 +95,13 @@ func (s Control) CancelMany(ctx context.Context, f Filter, stop func(ids []int64
 	if err != nil {
 		return 0, err
 	}
+
 	selected := slices.Clone(sel.ids)
 	defer s.IfWriterIsSlow(func() { stop(selected) })()
 	defer s.Events().settleEnded(ctx, selected)
 	var running []int64
 	defer func() { stop(running) }()
+
 	sel.ifLocked = func(ids []int64) ([]int64, error) {
 		requested, err := s.cancelLater(ctx, ids)
 		if err == nil {
@@ -104,6 +109,7 @@ func (s Control) CancelMany(ctx context.Context, f Filter, stop func(ids []int64
 		}
 		return requested, err
 	}
+
 	return s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
 		some, err := tx.Control().cancel(ctx, ids, "", isAwaited)
 		running = append(running, some...)
@@ -119,12 +125,14 @@ func (s Control) ApplyCancels(ctx context.Context) (n int, err error) {
 	if len(ids) == 0 {
 		return 0, err
 	}
+
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		_, locked, err := tx.lockFree(ctx, ids, ids)
 		ids = without(ids, locked)
 		if err != nil || len(ids) == 0 {
 			return err
 		}
+
 		// A retry may have withdrawn a request.
 		requests, err := collect(ctx, tx, func(f *Failure) []any { return []any{&f.Event, &f.Job} },
 			`SELECT id, job_id`+s.fromTopic(`{cancel}`, ` AND job_id IN (`+numbers(ids)+`)`))
@@ -132,6 +140,7 @@ func (s Control) ApplyCancels(ctx context.Context) (n int, err error) {
 		for _, r := range requests {
 			events, jobs = append(events, r.Event), append(jobs, r.Job)
 		}
+
 		if err == nil {
 			_, err = tx.Control().cancel(ctx, distinct(jobs), "", ``)
 		}

@@ -10,9 +10,10 @@ import (
 
 const maxCandidates = 2000
 
-// candidates returns the IDs of all jobs that may match f, if only unfinished jobs can and the
-// indexes yield fewer than most. Otherwise it returns nil. Without it, a search for a few unfinished
-// jobs would read all finished ones. live restricts the search to unfinished jobs whatever f says.
+// candidates narrows a search for a few unfinished jobs, which would otherwise read all finished
+// ones. If only unfinished jobs can match f, and the indexes yield fewer than most, it returns the
+// IDs of all jobs that may match. Otherwise it returns nil. live restricts the search to unfinished
+// jobs whatever f says.
 func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) ([]int64, error) {
 	states := f.States
 	if live {
@@ -21,6 +22,7 @@ func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) 
 	if len(states) == 0 || !s.Indexed() || f.Batch != 0 {
 		return nil, nil
 	}
+
 	scans := map[string]string{} // by index
 	for _, state := range states {
 		switch state {
@@ -34,11 +36,13 @@ func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) 
 			return nil, nil
 		}
 	}
+
 	if index, where, err := s.keyScan(ctx, f); err != nil {
 		return nil, err
 	} else if index != "" {
 		scans = map[string]string{index: where}
 	}
+
 	var parts []string
 	for _, index := range slices.Sorted(maps.Keys(scans)) {
 		parts = append(parts, `SELECT id FROM (SELECT id FROM `+s.using(index)+` WHERE `+scans[index]+
@@ -69,6 +73,7 @@ func (s Reports) keyScan(ctx context.Context, f Filter) (index, where string, er
 	default:
 		return "", "", nil
 	}
+
 	kinds := []Kind{{Name: f.Kind}}
 	for last := (sql.NullString{Valid: f.Kind == ""}); last.Valid; { // both indexes begin with the kind
 		err := s.one(ctx, `SELECT min(kind) FROM `+s.using(index)+` WHERE kind>`+s.quote(last.String)+
@@ -78,6 +83,7 @@ func (s Reports) keyScan(ctx context.Context, f Filter) (index, where string, er
 		}
 		kinds = append(kinds, Kind{Name: last.String})
 	}
+
 	return index, `kind IN (` + s.kindList(kinds) + `) AND ` + column + ` IN (` + s.quote(key) + `,` +
 		s.quote(s.storedKey(key)) + `) AND state<{done} ORDER BY kind, ` + column, nil
 }

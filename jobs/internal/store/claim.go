@@ -17,7 +17,7 @@ type Kind struct {
 	MaxAttempts int // the claim records it for the node that may have to rescue the job
 }
 
-// Claim asks for jobs of one queue.
+// Claim is a request for jobs of one queue.
 type Claim struct {
 	Owner, Node, Queue string
 	Tenant             string
@@ -108,6 +108,7 @@ func (s Claims) FirstReady(ctx context.Context, queue string, kinds []Kind) (map
 	if len(kinds) == 0 {
 		return nil, nil
 	}
+
 	names := make([]string, len(kinds))
 	for i, k := range kinds {
 		names[i] = k.Name
@@ -119,6 +120,7 @@ func (s Claims) FirstReady(ctx context.Context, queue string, kinds []Kind) (map
 		}
 		return `SELECT id AS first_ready` + s.headOfKind(Claim{Queue: queue}, kind, s.limit(1))
 	})
+
 	first := map[string]int64{}
 	for kind, ids := range found {
 		first[kind] = ids[0]
@@ -126,6 +128,8 @@ func (s Claims) FirstReady(ctx context.Context, queue string, kinds []Kind) (map
 	return first, err
 }
 
+// claimWithinLimits claims within the queue's cluster limit, a suspect's limit key and the rate
+// limits. The queue must be locked.
 func (s Claims) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time.Duration, error) {
 	if c.ClusterLimit > 0 {
 		var running int
@@ -144,6 +148,7 @@ func (s Claims) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time
 	return s.claimAtRate(ctx, c)
 }
 
+// claim claims up to c.Limit jobs. On MySQL that takes two statements, and so a transaction.
 func (s Claims) claim(ctx context.Context, c Claim) ([]Claimed, error) {
 	if s.d != dialect.MySQL {
 		query, args := s.ClaimSQL(c)
@@ -185,6 +190,7 @@ func (s Claims) claimUpdate(c Claim, where string) string {
 		AND COALESCE((SELECT max(` + rules + `) FROM nines_job_locks WHERE name IN (` + own + `,'` + queueLock + AllQueues + `')),0)=0`
 }
 
+// workerMax returns an expression for the MaxAttempts of the worker of a job's kind.
 func (s Claims) workerMax(kinds []Kind) string {
 	var cases strings.Builder
 	for _, k := range kinds {
@@ -219,13 +225,13 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 	}
 
 	if len(c.Others) > 0 {
-		var lanes textArray
+		var subqueues textArray
 		var limits []int64
 		for _, share := range append([]Share{{c.Tenant, c.Limit}}, c.Others...) {
-			lanes.add(s.lane(c.Queue, share.Tenant))
+			subqueues.add(s.subqueue(c.Queue, share.Tenant))
 			limits = append(limits, int64(share.Limit))
 		}
-		pick := `SELECT j.ctid FROM unnest(` + array(`text`, lanes.end()) + `, ` + array(`int`, `{`+numbers(limits)+`}`) +
+		pick := `SELECT j.ctid FROM unnest(` + array(`text`, subqueues.end()) + `, ` + array(`int`, `{`+numbers(limits)+`}`) +
 			`) s(lane, n), LATERAL (SELECT ctid` + s.pickIn(c, `s.lane`, `s.n`) + `) j`
 		return s.claimUpdate(c, s.atRows(pick)) + ` RETURNING ` + s.claimedColumns(), args
 	}
@@ -241,7 +247,7 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 			arrays = append(arrays, array(`bigint`, `{`+numbers(column)+`}`))
 		}
 		pick = `SELECT j.ctid FROM unnest(` + strings.Join(arrays, `, `) + `) f(p, r, i, next), LATERAL (SELECT ctid` +
-			s.pickIn(c, s.quote(s.lane(c.Queue, c.Tenant))+` AND (priority, run_us, id)>=(f.p, f.r, f.i) AND priority<f.next`, limit) +
+			s.pickIn(c, s.quote(s.subqueue(c.Queue, c.Tenant))+` AND (priority, run_us, id)>=(f.p, f.r, f.i) AND priority<f.next`, limit) +
 			`) j LIMIT ` + limit
 	} else if s.mergesKinds(c) {
 		heads := `unnest(ARRAY[` + s.kindList(c.Kinds) + `]) k(kind), LATERAL (SELECT priority, run_us, id` +
@@ -262,20 +268,21 @@ func (s Claims) pick(c Claim, limit string) string {
 		return ` FROM {by_id} WHERE id IN (` + numbers(c.IDs) + `) AND state*1={ready}
 			AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
 	}
-	return s.pickIn(c, s.quote(s.lane(c.Queue, c.Tenant)), limit)
+	return s.pickIn(c, s.quote(s.subqueue(c.Queue, c.Tenant)), limit)
 }
 
-// pickIn is pick for the lane that an expression yields. Further conditions may follow that.
-func (s Claims) pickIn(c Claim, lane, limit string) string {
+// pickIn is pick for the subqueue that an expression yields. Further conditions may follow that.
+func (s Claims) pickIn(c Claim, subqueue, limit string) string {
 	from := s.using("kind") + ` WHERE {kind_lane}=`
 	if (c.OwnKindsOnly && len(c.Kinds) > 1) || !s.Indexed() {
 		from = s.using("claim") + ` WHERE {lane}=`
 	}
-	return ` FROM ` + from + lane + ` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
+	return ` FROM ` + from + subqueue + ` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
 }
 
+// headOfKind selects the first ready jobs of one kind, without locking them.
 func (s Claims) headOfKind(c Claim, kind, limit string) string {
-	return ` FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + s.quote(s.lane(c.Queue, c.Tenant)) +
+	return ` FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + s.quote(s.subqueue(c.Queue, c.Tenant)) +
 		` AND kind IN (` + kind + `)` + claimOrder + limit
 }
 
@@ -286,10 +293,12 @@ func (s Claims) mergesKinds(c Claim) bool {
 	return len(c.Kinds) > 1 && !c.OwnKindsOnly && c.Suspect == nil && c.IDs == nil && s.Indexed()
 }
 
+// sharesOf returns a query that counts, by kind, the first jobs among the heads of the kinds.
 func sharesOf(heads, limit string) string {
 	return `SELECT kind, count(*) AS n FROM (SELECT kind FROM ` + heads + ` h` + claimOrder + limit + `) f GROUP BY kind`
 }
 
+// lockOnMySQL locks and returns the jobs of a claim.
 func (s Claims) lockOnMySQL(ctx context.Context, c Claim) ([]Claimed, error) {
 	if !s.mergesKinds(c) {
 		query, _ := s.ClaimSQL(c)

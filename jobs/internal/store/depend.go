@@ -12,8 +12,9 @@ import (
 // enqueueing takes one write and locks no other job. Link then writes two rows for each dependency:
 //
 //   - A link, in nines_job_waits, lasts until the dependency has ended. It is changed only under the
-//     lock on the waiting job's row, except by the second release; see releaseDependents.
+//     lock on the waiting job's row, except by 0.1.0 (f99779b); see releaseDependents.
 //   - An edge, in nines_job_edges, lasts as long as the job. It lets Retry check the dependency
+//     again, and takes over the dependency's outcome when that job is deleted.
 //     again, and takes over the dependency's outcome when that job is deleted.
 
 const fromUnlinked = ` FROM nines_jobs WHERE {blocked_by}={for_links} ORDER BY {waits_us}`
@@ -34,6 +35,7 @@ func (s Dependencies) checkDependencies(ctx context.Context, after []int64) erro
 	if _, ok := s.on.(callerTx); ok || len(after) == 0 {
 		return nil
 	}
+
 	found, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE id IN (`+numbers(after)+`)`)
 	for _, id := range after {
 		if err == nil && !slices.Contains(found, id) {
@@ -90,6 +92,7 @@ func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 	if len(unlinked) == 0 {
 		return 0, err
 	}
+
 	where, args := s.hasID(unlinked)
 	var c Changes
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
@@ -99,6 +102,7 @@ func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 		if err != nil {
 			return err
 		}
+
 		var ids []int64
 		var keys []string
 		var edges []edge
@@ -111,6 +115,7 @@ func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 				break
 			}
 		}
+
 		for _, e := range edges {
 			c.Ended = append(c.Ended, e.after)
 		}
@@ -119,18 +124,22 @@ func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 				return err
 			}
 		}
-		// A job whose key is free is thus written once.
+		// Jobs that have only an order key try for it before they are held for it, so that a job
+		// whose key is free is written only once.
 		if _, c.Orders, err = tx.Keys().admitOrdered(ctx, keys); err != nil {
 			return err
 		}
+
 		n = len(ids)
 		_, err = tx.updateIDs(ctx, ids, `held=CASE WHEN state={done} THEN {no_hold}
 			WHEN after_ids IS NULL AND order_key IS NOT NULL THEN {for_order} ELSE {for_jobs} END`, ` AND held={for_links}`)
-		if err == nil { // a job that the first release has retried may have nothing to wait for
+		if err == nil { // A job that 0.1.0 (d18ce92) has retried may have nothing to wait for.
 			_, err = tx.updateIDs(ctx, ids, unblocked, isLinked+` AND after_ids IS NULL`)
 		}
 		return err
 	})
+
+	// A dependency may have ended before its link existed.
 	if err == nil {
 		_, _, err = s.Events().Settle(ctx, c)
 	}
@@ -177,11 +186,13 @@ func (s Dependencies) linksToEnded(ctx context.Context, ids []int64) (links []li
 	if len(awaited) == 0 {
 		return nil, nil, err
 	}
+
 	where, args := s.hasID(ids)
 	unfinished, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where+` AND state+0<{done}`, args...)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ended = without(ids, unfinished)
 	links, err = s.linksTo(ctx, ended, ``)
 	return links, ended, err
@@ -201,6 +212,7 @@ func (s Dependencies) resolve(ctx context.Context, ids []int64) (r resolution, e
 	if len(links) == 0 {
 		return r, err
 	}
+
 	var jobs, ending, locked []int64
 	for _, l := range links {
 		jobs = append(jobs, l.job)
@@ -209,6 +221,7 @@ func (s Dependencies) resolve(ctx context.Context, ids []int64) (r resolution, e
 		}
 	}
 	jobs = distinct(jobs)
+
 	locked, err = s.WithFree(ctx, jobs, ending, func(tx *Store, free []int64) (err error) {
 		r, err = tx.Dependencies().applyLinks(ctx, ended, free)
 		return err
@@ -216,6 +229,7 @@ func (s Dependencies) resolve(ctx context.Context, ids []int64) (r resolution, e
 	if err != nil || len(locked) == len(jobs) {
 		r = resolution{}
 	}
+
 	for _, l := range links {
 		if slices.Contains(locked, l.job) {
 			r.left = append(r.left, l.after)
@@ -233,6 +247,7 @@ func (s Dependencies) resolveWaiting(ctx context.Context, keys *KeyWaiter, ids [
 	if err != nil {
 		return 0, err
 	}
+
 	links = slices.DeleteFunc(links, link.succeeded)
 	err = keys.Each(s.Store, len(links), func(i int) error {
 		var r resolution
@@ -265,6 +280,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 	if len(links) == batchSize {
 		r.left = ended
 	}
+
 	var met []int64
 	var edges []edge
 	var obsolete []string
@@ -281,6 +297,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 			reasons[l.job] = s.quote(reason)
 		}
 	}
+
 	for chunk := range slices.Chunk(obsolete, waitsPerDelete) {
 		if err := s.run(ctx, s.deleteFrom(`nines_job_waits`, `PRIMARY`)+strings.Join(chunk, " OR ")); err != nil {
 			return r, err
@@ -289,6 +306,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 	if err := s.insertEdges(ctx, `nines_job_edges`, edges); err != nil { // earlier releases write only links
 		return r, err
 	}
+
 	if len(reasons) > 0 {
 		cancelled, err := s.Control().cancelWaiting(ctx, idsIn(reasons), caseOf(`id`, reasons), isLinked)
 		if err == nil {
@@ -301,9 +319,11 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 			return r, err
 		}
 	}
+
 	if r.orders, err = s.releaseDependents(ctx, met); err != nil {
 		return r, err
 	}
+
 	r.links = len(obsolete)
 	return r, s.Batches().advanceBatches(ctx, edges)
 }
@@ -318,17 +338,19 @@ func (s Dependencies) firstLink() string {
 // releaseDependents lets those of the jobs proceed that have no links left, and returns their order
 // keys.
 //
-// The second release deletes links without locking their job, so each side could see the link that
-// the other is deleting, and leave the job to it. On MySQL, a link therefore counts only once it is
-// locked, so that a later deletion also sees this transaction's. PostgreSQL would require the UPDATE
-// privilege for that lock, so it leaves such a job to SweepStranded.
+// Nodes of 0.1.0 (f99779b) delete links without locking their job, so each side could see the link
+// that the other is deleting, and leave the job to it. On MySQL, a link therefore counts only once
+// it is locked, so that a later deletion also sees this transaction's. PostgreSQL would require the
+// UPDATE privilege for that lock, so it leaves such a job to SweepStranded.
 func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (orders []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
+
 	where, args := s.hasID(ids)
 	jobs, err := collect(ctx, s, (*dependent).fields, `SELECT id, '', COALESCE(order_key,'') FROM {by_id} WHERE `+where+isLinked+`
 		AND (`+s.firstLink()+s.ifMySQL(` {wait}`, ``)+`) IS NULL`, args...)
+
 	var plain, ordered []int64
 	for _, j := range jobs {
 		if j.order == "" {
@@ -337,6 +359,7 @@ func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (order
 			ordered, orders = append(ordered, j.id), append(orders, j.order)
 		}
 	}
+
 	if err == nil {
 		_, err = s.updateIDs(ctx, plain, `after_ids=NULL, `+unblocked, ``)
 	}
@@ -352,12 +375,14 @@ func (s Dependencies) restoreDependencies(ctx context.Context, ids []int64) erro
 	if len(ids) == 0 {
 		return nil
 	}
+
 	edges, err := collect(ctx, s, (*edge).fields, `SELECT job_id, after_id FROM nines_job_edges
 		WHERE job_id IN (`+numbers(ids)+`) AND (last_outcome NOT IN ('succeeded','warning')
 			OR (SELECT 1 FROM nines_jobs WHERE id=after_id) IS NOT NULL)`)
 	if err != nil {
 		return err
 	}
+
 	after := map[int64][]int64{}
 	for _, e := range edges {
 		after[e.job] = append(after[e.job], e.after)

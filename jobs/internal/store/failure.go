@@ -34,6 +34,8 @@ func (s Events) TakeFailure(ctx context.Context, lease time.Duration) (Failure, 
 		if len(due) == 0 {
 			return Failure{}, err
 		}
+
+		// Another node may take the same failure first. The loop then tries the next one.
 		n, err := s.exec(ctx, `UPDATE nines_job_events SET due_us={now}+? WHERE id=? AND due_us<={now}`,
 			lease.Microseconds(), due[0].Event)
 		if n > 0 || err != nil {

@@ -21,14 +21,16 @@ func (s *Store) isRunning(owner string, attempt int64) string {
 	return ` AND attempt=` + number(attempt) + ` AND owner=` + s.quote(owner) + ` AND state+0={running}`
 }
 
-// isRunningAny matches running attempts that have one owner and number. Listing their starts is
-// much cheaper than pairing them with the IDs. It also matches a job that has reused an ID, if
-// another of the attempts is from that job's claim; the caller must leave out such an ID.
+// isRunningAny matches running attempts that have one owner and number. It lists their start times,
+// which is much cheaper than pairing each with its ID. The condition is therefore too wide after a
+// failover: it also matches a new job that has reused one of the IDs, if another of the attempts
+// comes from that job's claim. The caller must leave out such an ID.
 func (s Attempts) isRunningAny(batch []Attempt, args []any) (string, []any) {
 	starts := make([]int64, len(batch))
 	for i, a := range batch {
 		starts[i] = a.StartedUS
 	}
+
 	and, list := s.isRunning(batch[0].Owner, batch[0].Number), numbers(distinct(starts))
 	if s.d != dialect.Postgres {
 		return and + ` AND started_us IN (` + list + `)`, args
@@ -56,6 +58,7 @@ func (s Attempts) completeFree(ctx context.Context, batch []Attempt) (int64, err
 			return n, err
 		}
 	}
+
 	query, args := s.CompleteSQL(batch)
 	return s.exec(ctx, query, args...)
 }
@@ -73,6 +76,8 @@ func (s Attempts) Complete(ctx context.Context, batch []Attempt) (stale, locked 
 			continue
 		}
 
+		// Some jobs were left out, because they are locked or their attempts are stale. On MySQL
+		// the statement has also left out all jobs with a unique key, which need a transaction.
 		running, gone, err := s.attemptStates(ctx, batch)
 		if ids := jobsOf(running); err == nil && len(ids) > 0 && s.d == dialect.MySQL {
 			var skipped []int64
@@ -111,6 +116,7 @@ func (s Attempts) attemptStates(ctx context.Context, batch []Attempt) (running, 
 		states[a] = state
 		return err
 	})
+
 	for _, a := range batch {
 		if states[a] == Running {
 			running = append(running, a)

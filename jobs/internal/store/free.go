@@ -16,7 +16,7 @@ import (
 // end until that lock is gone; its other changes do not need the entry.
 //
 // Duplicates share that lock, so it may never be free while they overlap. Only a statement that
-// waits for it gets a turn then.
+// waits for it gets it then; see KeyWaiter.
 const keyFree = `(live_key IS NULL OR (SELECT k.id FROM nines_jobs k FORCE INDEX (nines_jobs_unique)
 	WHERE k.kind=nines_jobs.kind AND k.live_key=nines_jobs.live_key FOR UPDATE SKIP LOCKED) IS NOT NULL)`
 
@@ -50,6 +50,7 @@ func (s *Store) lockFree(ctx context.Context, ids, ending []int64) (free, locked
 	if len(ids) == 0 {
 		return nil, nil, nil
 	}
+
 	where, args := s.hasID(ids)
 	and := ``
 	if s.d == dialect.MySQL && len(ending) > 0 {
@@ -59,6 +60,7 @@ func (s *Store) lockFree(ctx context.Context, ids, ending []int64) (free, locked
 	if err != nil || len(free) == len(ids) {
 		return free, nil, err
 	}
+
 	locked, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where, args...)
 	return free, slices.DeleteFunc(locked, func(id int64) bool { return slices.Contains(free, id) }), err
 }
@@ -75,6 +77,7 @@ func (s *Store) WithFree(ctx context.Context, ids, ending []int64, fn func(tx *S
 	if s.d == dialect.SQLite { // it has no row locks
 		return nil, s.InTx(ctx, func(tx *Store) error { return fn(tx, ids) })
 	}
+
 	err = s.inTxWaiting(ctx, LockWait, func(tx *Store) (err error) {
 		var free []int64
 		if free, locked, err = tx.lockFree(ctx, ids, ending); err != nil {
@@ -111,6 +114,7 @@ func (s *Store) pruneNames(ctx context.Context, table, where, recheck string) (m
 	if len(names) == 0 {
 		return false, err
 	}
+
 	n, err := s.deleteFree(ctx, table, `name`, `name IN (`+s.quoteAll(names)+`)`, ` AND `+recheck)
 	return len(names) == batchSize && n > 0, err
 }

@@ -60,12 +60,13 @@ func (r *row) insert() string {
 
 func (r *row) tuple() string { return `(` + strings.Join(r.values, ", ") + `, ?, ?, ?)` }
 
-// options returns the columns of j other than the last three. It names a column of the latest
-// migration only if j needs it, because EnqueueTx may run before that migration.
+// options returns the columns of j other than kind, args and unique_key. It names a column of the
+// latest migration only if j needs it, because EnqueueTx may run before that migration.
 func (s Inserts) options(j *NewJob) (r row) {
 	r.add(blankColumns+`, outcome, deadline_us, error, done_us`, blankValues+`, 'pending', 0, '', 0`)
 	r.add(`queue, priority, max_attempts, limit_key, limit_max`, marks(5),
-		s.lane(j.Queue, j.Tenant), j.Priority, j.MaxAttempts, orNull(s.storedKey(j.LimitKey)), j.LimitMax)
+		s.subqueue(j.Queue, j.Tenant), j.Priority, j.MaxAttempts, orNull(s.storedKey(j.LimitKey)), j.LimitMax)
+
 	if j.RunUS == 0 {
 		r.add(`run_us`, `{now}`)
 	} else {
@@ -77,8 +78,11 @@ func (s Inserts) options(j *NewJob) (r row) {
 	if j.OrderKey != "" {
 		r.add(`order_key, order_turn`, `?, {in_line}`, j.OrderKey)
 	}
+
+	// If nobody will call Settle after the commit, a job with a key starts with a hold that the
+	// promoter removes; see settle.go.
 	_, unseen := s.on.(callerTx)
-	unseen = unseen || s.Restricted() // nobody will call Settle after the commit
+	unseen = unseen || s.Restricted()
 	switch {
 	case j.OpensBatch:
 		r.add(`state, held`, `{blocked}, {for_members}`)
@@ -107,6 +111,7 @@ func (s Inserts) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 		return s.insert(ctx, j)
 	}
 
+	// These options take several statements, and so a transaction.
 	within := s.Once
 	if j.UniquePeriod > 0 || j.WhileWaiting || j.Batch != 0 || j.OpensBatch {
 		within = s.inTxAcrossSwitchover
@@ -123,10 +128,12 @@ func (s Inserts) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 	}
 }
 
+// insert is Insert on the connection or transaction of s.
 func (s Inserts) insert(ctx context.Context, j NewJob) (id int64, err error) {
 	if err := s.prepareInsert(ctx, &j); err != nil {
 		return 0, err
 	}
+
 	switch {
 	case j.UniquePeriod > 0:
 		id, err = s.insertOncePerPeriod(ctx, j)
@@ -138,6 +145,7 @@ func (s Inserts) insert(ctx context.Context, j NewJob) (id int64, err error) {
 	if err != nil {
 		return id, err
 	}
+
 	return id, s.Dependencies().insertEdges(ctx, `nines_job_edges`, j.edges(id))
 }
 
@@ -149,6 +157,7 @@ func (s Inserts) prepareInsert(ctx context.Context, j *NewJob) error {
 			return err
 		}
 	}
+
 	if j.Batch != 0 {
 		if err := s.Batches().holdBatch(ctx, j.Batch); err != nil {
 			return err
@@ -157,14 +166,16 @@ func (s Inserts) prepareInsert(ctx context.Context, j *NewJob) error {
 	return s.Dependencies().checkDependencies(ctx, j.After)
 }
 
+// insertOne inserts a job without its edges, or returns ErrDuplicate and the job that has its key.
 func (s Inserts) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
 	key := s.storedKey(j.UniqueKey)
-	if key != j.UniqueKey { // the first release stores the key as it is
+	if key != j.UniqueKey { // 0.1.0 (d18ce92) stores the key as it is.
 		query := s.selectLive() + ` AND CHAR_LENGTH(unique_key)=CHAR_LENGTH(?)`
 		if id, err := s.findDuplicate(ctx, query, j.Kind, j.UniqueKey, j.UniqueKey); err != nil {
 			return id, err
 		}
 	}
+
 	if _, ok := s.on.(callerTx); (ok || j.inBulk) && s.d == dialect.MySQL && key != "" {
 		if may, err := s.mayRewrite(ctx, `nines_jobs`, `unique_key`); err != nil {
 			return 0, err
@@ -172,6 +183,7 @@ func (s Inserts) insertOne(ctx context.Context, j NewJob) (id int64, err error) 
 			return s.insertViaPlaceholder(ctx, j)
 		}
 	}
+
 	return s.takeKey(ctx, j, func() (int64, error) { return s.insertRow(ctx, j) })
 }
 
@@ -186,6 +198,7 @@ func (s Inserts) insertRow(ctx context.Context, j NewJob) (id int64, err error) 
 		err = s.one(ctx, query+` RETURNING id`, args, &id)
 		return id, err
 	}
+
 	res, err := s.target().ExecContext(ctx, s.Expand(query), args...)
 	if j.UniqueKey != "" && s.duplicateKey(err) {
 		return 0, sql.ErrNoRows

@@ -20,6 +20,7 @@ func (r *keyedRows) add(j *NewJob) bool {
 	if j.UniqueKey == "" {
 		return true
 	}
+
 	if r.seen == nil {
 		r.seen = map[[2]string]bool{}
 	}
@@ -36,15 +37,19 @@ func (w *bulkWriter) writeKeyed(ctx context.Context, query string, args []any, j
 		SELECT COALESCE(string_agg(CAST(id AS text), ',' ORDER BY id),''), CASE WHEN count(*)<? THEN
 			(SELECT CAST(json_agg(ARRAY[kind, unique_key] ORDER BY id) AS text) FROM i) END FROM i`,
 		append(args, len(jobs)), &list, &text)
+
 	var keys [][2]string
 	if err == nil && len(text) > 0 {
 		err = json.Unmarshal(text, &keys)
 	}
+
 	ids := ParseIDs(list)
 	if err != nil || len(ids) == len(jobs) {
 		w.ids = append(w.ids, ids...)
 		return err
 	}
+
+	// keys has the inserted jobs in order, so a job that is not the next of them was omitted.
 	var omitted []*NewJob
 	var places []int
 	for _, j := range jobs {
@@ -66,6 +71,7 @@ func (w *bulkWriter) resolveKeys(ctx context.Context, omitted []*NewJob, places 
 		kinds.add(j.Kind)
 		keys.add(j.UniqueKey)
 	}
+
 	var list string
 	err := w.one(ctx, `SELECT string_agg(CAST(COALESCE((SELECT id FROM nines_jobs
 			WHERE kind=v.kind AND unique_key=v.key AND state<{done}),0) AS text), ',' ORDER BY n)
@@ -74,6 +80,7 @@ func (w *bulkWriter) resolveKeys(ctx context.Context, omitted []*NewJob, places 
 	if err != nil {
 		return err
 	}
+
 	for i, id := range ParseIDs(list) {
 		err = ErrDuplicate
 		if id == 0 {

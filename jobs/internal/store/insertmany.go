@@ -27,6 +27,7 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 				return err
 			}
 		}
+
 		w := bulkWriter{Inserts: tx.Inserts(), wantIDs: wantIDs, duplicates: map[int]bool{}}
 		for _, run := range runs {
 			if err := w.writeRun(ctx, run); err != nil {
@@ -36,6 +37,7 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 		if err := w.flush(ctx); err != nil || !wantIDs {
 			return err
 		}
+
 		ids = w.ids
 		duplicates = w.duplicates
 		var members []edge
@@ -46,6 +48,7 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 		}
 		return tx.Dependencies().insertEdges(ctx, `nines_job_edges`, members)
 	}
+
 	err = s.acrossSwitchover(ctx, func() error {
 		tries = 0
 		return s.inTxUntilNoDeadlock(ctx, insert)
@@ -73,6 +76,7 @@ func (w *bulkWriter) writeRun(ctx context.Context, run []NewJob) error {
 	if j := &run[0]; j.UniqueKey != "" && (w.d != dialect.Postgres || j.WhileWaiting || j.UniquePeriod > 0 || j.OrderKey != "") {
 		return w.writeSingly(ctx, run)
 	}
+
 	if err := w.prepareInsert(ctx, &run[0]); err != nil {
 		return err
 	}
@@ -98,6 +102,8 @@ func (w *bulkWriter) writeSingly(ctx context.Context, run []NewJob) error {
 	return nil
 }
 
+// add adds a run to the statement that flush will send. It first sends that statement if it is full
+// or sets other columns.
 func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 	r := w.options(&run[0])
 	insert, tuple := r.insert(), r.tuple()
@@ -132,6 +138,7 @@ func (w *bulkWriter) flush(ctx context.Context) error {
 	return w.write(ctx, w.insert+`VALUES `+strings.Join(tuples, ","), args, int64(len(tuples)))
 }
 
+// writeArrays inserts a run on PostgreSQL, with an array for each column that differs in it.
 func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 	err := w.flush(ctx)
 	for chunk := range chunkBySize(run, maxArray, (*NewJob).size) {
@@ -143,6 +150,7 @@ func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 				keys.add(j.UniqueKey)
 			}
 		}
+
 		if r := w.options(&run[0]); err == nil {
 			values := strings.ReplaceAll(strings.Join(r.values, ", "), `{now}`, `{start}`) // once for all rows
 			err = w.write(ctx, r.insert()+`SELECT `+values+`, v.kind, v.args, NULLIF(v.key,'')
@@ -161,19 +169,23 @@ func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int6
 	if len(rows.seen) > 0 {
 		return w.writeKeyed(ctx, query, args, rows.jobs)
 	}
+
 	if !w.wantIDs {
 		return w.run(ctx, query, args...)
 	}
+
 	if w.d == dialect.Postgres {
 		var list string // the caller's transaction can read only one row
 		err := w.one(ctx, `WITH i AS (`+query+` RETURNING id) SELECT string_agg(CAST(id AS text), ',' ORDER BY id) FROM i`, args, &list)
 		w.ids = append(w.ids, ParseIDs(list)...)
 		return err
 	}
+
 	res, err := w.on.ExecContext(ctx, w.Expand(query), args...)
 	if err != nil {
 		return err
 	}
+
 	id, err := res.LastInsertId()
 	step := int64(1)
 	if w.d == dialect.SQLite { // it reports the last ID, and MySQL the first
@@ -181,6 +193,7 @@ func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int6
 	} else if err == nil && n > 1 {
 		err = w.one(ctx, `SELECT @@auto_increment_increment`, nil, &step)
 	}
+
 	for i := range n {
 		w.ids = append(w.ids, id+i*step)
 	}

@@ -25,6 +25,7 @@ func (s Keys) lockKeys(ctx context.Context, family string, keys []string) error 
 	if s.d == dialect.SQLite { // SQLite has one writer
 		return nil
 	}
+
 	for {
 		err := s.one(ctx, `SELECT name FROM nines_job_locks WHERE name=`+s.quote(family)+` {share}`, nil, new(string))
 		if errors.Is(err, sql.ErrNoRows) {
@@ -37,6 +38,7 @@ func (s Keys) lockKeys(ctx context.Context, family string, keys []string) error 
 		}
 		break
 	}
+
 	slots := make([]int64, len(keys))
 	for i, key := range keys {
 		slots[i] = int64(crc32.ChecksumIEEE([]byte(family+" "+key)) % keySlots)
@@ -69,10 +71,12 @@ func (s Keys) admit(ctx context.Context, family string, keys []string,
 		if len(moves) == 0 {
 			continue
 		}
+
 		var active, again []string
 		for _, m := range moves {
 			active = append(active, m.key)
 		}
+
 		n := 0
 		err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 			err := tx.Keys().lockKeys(ctx, family, active)
@@ -87,6 +91,7 @@ func (s Keys) admit(ctx context.Context, family string, keys []string,
 		if err != nil {
 			return total, left, err
 		}
+
 		total, left = total+n, append(left, again...)
 	}
 	return total, left, nil
@@ -98,6 +103,7 @@ func (s Keys) makeMoves(ctx context.Context, moves []move) (total int, left []st
 	for _, m := range moves {
 		ids[m.change] = append(ids[m.change], m.ids...)
 	}
+
 	for c, ids := range ids {
 		n, err := s.updateFree(ctx, ids, c.set, c.and)
 		total += n
@@ -124,11 +130,13 @@ func perKey[T any](ctx context.Context, s *Store, keys []string, fields func(*T)
 		i int
 		v T
 	}
+
 	all := map[string][]T{}
 	size := keysPerUnion
 	if s.d == dialect.Postgres {
 		size = batchSize
 	}
+
 	for chunk := range slices.Chunk(keys, size) {
 		var parts []string
 		var args []any
@@ -145,6 +153,7 @@ func perKey[T any](ctx context.Context, s *Store, keys []string, fields func(*T)
 				parts = append(parts, `SELECT `+number(i+1)+`, h.* FROM (`+query(s.quote(key))+`) h`)
 			}
 		}
+
 		rows, err := collect(ctx, s, func(r *row) []any { return append([]any{&r.i}, fields(&r.v)...) },
 			strings.Join(parts, ` UNION ALL `), args...)
 		if err != nil {

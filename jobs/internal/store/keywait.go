@@ -7,8 +7,8 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// A KeyWaiter gives jobs a turn whose unique keys may never be free on MySQL; see keyFree. Each
-// wait delays the caller's other work, so it limits them. It is not safe for concurrent use.
+// A KeyWaiter lets jobs wait for their unique keys, which may never be free on MySQL; see keyFree.
+// Each wait delays the caller's other work, so it limits them. It is not safe for concurrent use.
 type KeyWaiter struct {
 	Pause time.Duration // between two rounds of Each
 	next  time.Time
@@ -22,6 +22,7 @@ func (w *KeyWaiter) Each(s *Store, n int, try func(i int) error) error {
 	if s.d != dialect.MySQL || n == 0 || began.Before(w.next) {
 		return nil
 	}
+
 	defer func() { w.next = time.Now().Add(w.Pause) }()
 	for _, i := range rand.Perm(n) {
 		if err := try(i); err != nil || time.Since(began) >= LockWait {

@@ -101,11 +101,13 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 	if len(waiting) == 0 {
 		return nil, err
 	}
+
 	keys = slices.Collect(maps.Keys(waiting))
 	admitted, err := p.mayBePaused(ctx, s, keys)
 	if err != nil {
 		return nil, err
 	}
+
 	busy, err := perKey(ctx, s.Store, keys, column[int], func(key string) string {
 		return `SELECT (SELECT count(*)` + s.fromKey(p.kind, key) + countsAgainstLimit + `) +
 			(SELECT count(*)` + s.fromKey(p.kind, key) + `held={for_isolation} AND run_us<={now}` + s.notPaused(p.rules) + `) AS n`
@@ -113,11 +115,13 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 	if err != nil {
 		return nil, err
 	}
+
 	var longer []string
 	for key, jobs := range waiting {
 		slices.SortFunc(jobs, func(a, b limited) int {
 			return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.runUS, b.runUS), cmp.Compare(a.id, b.id))
 		})
+
 		given := move{change: givePlace, key: key}
 		parked := move{change: park, key: key, again: true}
 		full := false
@@ -126,24 +130,30 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 				parked.ids = append(parked.ids, j.id)
 			}
 		}
+
+		// Jobs get their places in order, so the first that does not fit stops all later ones.
 		for _, j := range jobs {
 			full = full || busy[key][0]+len(given.ids) >= j.most
 			if !full {
 				given.ids = append(given.ids, j.id)
 			}
 		}
+
+		// Parking comes first, because it changes which jobs count. The key is then planned again.
 		m := given
 		m.again = len(given.ids) == page
 		if len(parked.ids) > 0 {
 			m = parked
 			p.parks = true
 		}
+
 		if len(m.ids) >= page && page < batchSize {
 			longer = append(longer, key)
 		} else if len(m.ids) > 0 {
 			moves = append(moves, m)
 		}
 	}
+
 	if len(longer) > 0 {
 		more, err := p.plan(ctx, s, longer, batchSize)
 		return append(moves, more...), err
@@ -158,6 +168,7 @@ func (p *limitPlanner) mayBePaused(ctx context.Context, s Keys, keys []string) (
 			return nil, err
 		}
 	}
+
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(p.rules)), p.rules.Paused) {
 		return nil, nil
 	}
@@ -171,6 +182,7 @@ func (s Keys) notPaused(rules QueueRules) string {
 	if rules[AllQueues].Paused {
 		return ` AND 1=0`
 	}
+
 	var and strings.Builder
 	for queue, r := range rules {
 		if r.Paused {
@@ -186,6 +198,7 @@ func (s Keys) unpark(ctx context.Context, jobs []heldJob) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var ids []int64
 	for _, j := range jobs {
 		if !rules.Paused(j.queue) {

@@ -64,6 +64,7 @@ func (s Reports) List(ctx context.Context, f Filter) (_ []Job, err error) {
 			return nil, err
 		}
 	}
+
 	query, args, err := s.ListSQL(f)
 	if err != nil {
 		return nil, err
@@ -88,6 +89,8 @@ func (s Reports) ListSQL(f Filter) (query string, args []any, err error) {
 // query repeats it. A job that succeeds at once never has an entry there.
 const unusualOutcome = `outcome NOT IN ('pending','running','succeeded')`
 
+// where returns the conditions for f, each of which begins with AND. It leaves out f.Before and
+// f.Limit.
 func (s Reports) where(f Filter) (string, []any, error) {
 	var b strings.Builder
 	var args []any
@@ -100,7 +103,7 @@ func (s Reports) where(f Filter) (string, []any, error) {
 			b.WriteString(` AND 1=0`)
 		case c.column == "queue":
 			b.WriteString(` AND ` + s.inQueue(c.value))
-		case s.d == dialect.MySQL: // see storedKey; the first release stores keys as they are
+		case s.d == dialect.MySQL: // See storedKey. 0.1.0 (d18ce92) stores keys as they are.
 			fmt.Fprintf(&b, ` AND %[1]s IN (?,?) AND CHAR_LENGTH(REPLACE(%[1]s, _utf8mb4 X'00', ''))=CHAR_LENGTH(?)`, c.column)
 			args = append(args, c.value, s.storedKey(c.value), c.value)
 		default:
@@ -108,6 +111,7 @@ func (s Reports) where(f Filter) (string, []any, error) {
 			args = append(args, c.value)
 		}
 	}
+
 	if f.OrderKey != "" {
 		b.WriteString(` AND order_key=?`)
 		args = append(args, f.OrderKey)
@@ -119,6 +123,7 @@ func (s Reports) where(f Filter) (string, []any, error) {
 		fmt.Fprintf(&b, ` AND id>%[1]d AND id IN (SELECT after_id FROM nines_job_edges WHERE job_id=%[1]d)
 			AND (SELECT 1 FROM nines_job_edges WHERE job_id=%[1]d AND after_id=0)=1`, f.Batch)
 	}
+
 	if f.MinID > 0 {
 		b.WriteString(` AND id>=` + number(f.MinID))
 	}
@@ -129,6 +134,7 @@ func (s Reports) where(f Filter) (string, []any, error) {
 			b.WriteString(` AND id IN (` + numbers(f.IDs) + `)`)
 		}
 	}
+
 	if len(f.States) > 0 {
 		var any []string
 		for _, s := range f.States {

@@ -44,6 +44,7 @@ func (s Keys) planOrdered(ctx context.Context, keys []string, page int) (moves [
 		turn  int
 		wants bool
 	}
+
 	id := `id`
 	if s.d == dialect.Postgres {
 		id = `id+0` // as in the index; otherwise the planner may scan the primary key
@@ -54,9 +55,13 @@ func (s Keys) planOrdered(ctx context.Context, keys []string, page int) (moves [
 				WHERE order_turn IN ({has_turn},{in_line}) AND order_key=` + key + `
 				ORDER BY order_turn, order_key, ` + id + ` LIMIT ` + s.limit(page)
 		})
+
 	var longer []string
 	for key, jobs := range lines {
 		slices.SortFunc(jobs, func(a, b job) int { return cmp.Or(a.turn-b.turn, cmp.Compare(a.id, b.id)) })
+
+		// The ended jobs at the head leave the line. The first other job gets the turn if it waits
+		// for nothing else.
 		ended := move{change: leaveLine, key: key}
 		for _, j := range jobs {
 			if j.state != Done {
@@ -67,6 +72,7 @@ func (s Keys) planOrdered(ctx context.Context, keys []string, page int) (moves [
 			}
 			ended.ids = append(ended.ids, j.id)
 		}
+
 		ended.again = len(ended.ids) == page
 		if ended.again && page < batchSize {
 			longer = append(longer, key)
@@ -74,6 +80,7 @@ func (s Keys) planOrdered(ctx context.Context, keys []string, page int) (moves [
 			moves = append(moves, ended)
 		}
 	}
+
 	if len(longer) > 0 {
 		more, err := s.planOrdered(ctx, longer, batchSize)
 		return append(moves, more...), err

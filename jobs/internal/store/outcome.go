@@ -19,6 +19,7 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	if s.strict.Load() {
 		return s.inTxAcrossSwitchover(ctx, fn)
 	}
+
 	// nines.DB has the method of routed even without a router, and the name "postgres" for any
 	// driver.
 	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
@@ -27,9 +28,11 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 			return err
 		}
 	}
+
 	return s.markUnknownOutcome(ctx, fn(s), false)
 }
 
+// onLiveConn calls fn on a single connection, on which database/sql repeats nothing.
 func (s *Store) onLiveConn(ctx context.Context, fn func(*Store) error) error {
 	conn, err := s.liveConn(ctx)
 	if err != nil {
@@ -44,6 +47,7 @@ func (s *Store) hasRouter(ctx context.Context) (ok bool) {
 	if _, ok := s.db.(serving.RoutedMaster); ok {
 		return true
 	}
+
 	if conn, err := s.db.Conn(ctx); err == nil {
 		defer conn.Close()
 		_ = conn.Raw(func(c any) error { _, ok = c.(serving.RoutedConn); return nil })
@@ -66,6 +70,7 @@ func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (
 		err = s.acrossSwitchover(ctx, func() error { return write(s) })
 		return n, s.markUnknownOutcome(ctx, err, false)
 	}
+
 	err = s.Once(ctx, write)
 	if errors.Is(err, ErrUnknownOutcome) && errors.Is(err, driver.ErrBadConn) && write(s) == nil {
 		return n, nil
@@ -81,6 +86,7 @@ func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
 		if err != nil || s.db.DriverName() != "postgres" {
 			return conn, err
 		}
+
 		if err = conn.PingContext(ctx); err == nil {
 			return conn, nil
 		}
@@ -101,13 +107,17 @@ func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) er
 	if err == nil || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
 		return err
 	}
+
 	// SQLite has no connection to lose, but its drivers can report an ended context after a commit.
 	if s.d == dialect.SQLite && ctx.Err() == nil {
 		return err
 	}
+
 	if s.refused(ctx, err) {
 		return err
 	}
+
+	// These errors mean that the statement was not sent, unless the caller knows better.
 	var network *net.OpError
 	if !sent && (errors.Is(err, driver.ErrBadConn) || dialect.NotSent(err) || (errors.As(err, &network) && network.Op == "dial")) {
 		return err

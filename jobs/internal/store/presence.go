@@ -96,7 +96,8 @@ func (r *Reserved) ShowPresence(ctx context.Context, s *Store, id string) {
 	_, _ = conn.ExecContext(ctx, query)
 }
 
-// IsPresent reports whether process id holds its lock. A server that refuses to tell has none.
+// IsPresent reports whether process id holds its lock. If the server refuses the query, it reports
+// false.
 func (s Nodes) IsPresent(ctx context.Context, id string) (present bool, err error) {
 	switch s.d {
 	case dialect.SQLite:

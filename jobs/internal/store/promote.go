@@ -37,12 +37,14 @@ func (s Promotions) Pending(ctx context.Context, testIdle bool) (p Pending, err 
 		defer func() { s.nextScan.Store(began.Add(scanIdleFactor * time.Since(began)).UnixNano()) }()
 		fresh = `(SELECT 1` + fromUnlinked + ` LIMIT 1)`
 	}
+
 	idle := `FALSE`
 	if testIdle && s.Indexed() {
 		idle = `TRUE NOT IN (` + s.Sweeps().conditions() + `,
 			(SELECT 1 FROM ` + s.using("kind") + ` WHERE {kind_lane}>'' ORDER BY ` + s.ifMySQL(`lane`, `queue`) + `, kind LIMIT 1) IS NOT NULL,
 			(SELECT 1 FROM ` + s.using("owner") + ` WHERE {runs}` + s.ownerOrder() + ` LIMIT 1) IS NOT NULL)`
 	}
+
 	var timed, slot, suspect int64
 	err = s.one(ctx, `SELECT {now}, `+firstDue(`{no_hold}`)+`, `+firstDue(`{for_slot}`)+`, `+
 		firstDue(`{for_isolation}`)+`, `+fresh+` IS NOT NULL,
@@ -56,6 +58,8 @@ func (s Promotions) Pending(ctx context.Context, testIdle bool) (p Pending, err 
 	p.Due = timed <= p.Now
 	p.SlotsDue = slot <= p.Now
 	p.Suspects = suspect <= p.Now
+
+	// The earliest times lie in the past, so NextUS needs a second query.
 	if err == nil && min(timed, slot, suspect) <= p.Now {
 		const later = ` AND {waits_us}>?`
 		err = s.one(ctx, `SELECT `+firstDue(`{no_hold}`+later)+`, `+firstDue(`{for_slot}`+later)+`, `+
@@ -85,14 +89,14 @@ const ofSchedule = ` FROM nines_jobs p {by_schedule} WHERE p.{live_of}=nines_job
 
 // dueJob is a job that Promote makes ready.
 type dueJob struct {
-	id   int64
-	lane string
+	id       int64
+	subqueue string
 	LimitKey
 }
 
 const selectDue = `SELECT id, queue, kind, COALESCE(limit_key,'')`
 
-func (j *dueJob) fields() []any { return []any{&j.id, &j.lane, &j.Kind, &j.Key} }
+func (j *dueJob) fields() []any { return []any{&j.id, &j.subqueue, &j.Kind, &j.Key} }
 
 func (s Promotions) fromDue(hold string, now int64) string {
 	return ` FROM ` + s.using("held") + ` WHERE {held}=` + hold + ` AND {waits_us}<=` + number(now) + ` ORDER BY {waits_us}`
@@ -107,13 +111,15 @@ func (s Promotions) lockDue(ctx context.Context, hold string, now int64, nextSea
 	if len(due) < batchSize || began.Before(*nextSearch) {
 		return due, err
 	}
+
 	ids, err := s.ids(ctx, `SELECT id FROM (SELECT id, row_number() OVER (PARTITION BY queue ORDER BY priority, run_us, id) AS n
 		FROM (SELECT id, queue, priority, run_us`+s.fromDue(hold, now)+` DESC LIMIT `+s.limit(100_000)+`) due
-		WHERE queue<>`+s.quote(due[len(due)-1].lane)+`) ranked ORDER BY n, id LIMIT {batch}`)
+		WHERE queue<>`+s.quote(due[len(due)-1].subqueue)+`) ranked ORDER BY n, id LIMIT {batch}`)
 	*nextSearch = began.Add(10 * time.Since(began))
 	if len(ids) == 0 {
 		return due, err
 	}
+
 	others, err := collect(ctx, s, (*dueJob).fields, selectDue+` FROM {by_id} WHERE id IN (`+numbers(ids)+`)
 		AND state*1={scheduled} AND run_us+0<=`+number(now)+` AND held+0=`+hold+` {lock}`)
 	return append(due, others...), err
@@ -173,6 +179,7 @@ func (s Promotions) promote(ctx context.Context, lock func(tx Promotions) ([]due
 			held=CASE WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END`, ``)
 		return err
 	})
+
 	if err == nil {
 		_, _, err = s.Events().Settle(ctx, c)
 	}

@@ -41,13 +41,18 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 	if err != nil {
 		return false, err
 	}
+
 	if r.and == "" || now < r.resetUS || now > r.resetUS+time.Hour.Microseconds() {
 		r.fromUS = 0
 		r.resetUS = now
 	}
+
 	var ids []int64
 	and := r.and
 	cutoff := now - r.keep.Microseconds()
+
+	// A retention by outcome has to pass over the jobs that are kept longer, so the cutoff moves
+	// back to the end of one page.
 	if r.and != "" {
 		and += withoutMembers
 		end, err := s.ids(ctx, `SELECT {order_done} FROM `+s.using("done")+` WHERE {done_us}<`+number(cutoff)+`
@@ -60,6 +65,7 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 			cutoff = end[0] + 1
 		}
 	}
+
 	oldest := cutoff
 	err = s.each(ctx, `SELECT id, done_us FROM `+s.using("done")+` WHERE {done_us}<`+number(cutoff)+`
 		AND {order_done}>=`+number(r.fromUS)+and+` ORDER BY {order_done} LIMIT `+s.limit(pruneBatch), nil,
@@ -72,6 +78,7 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 	if err != nil {
 		return false, err
 	}
+
 	r.fromUS, more = oldest, more && len(ids) < pruneBatch
 	if more {
 		r.fromUS = cutoff // a job that cannot be deleted yet must not hold up the later pages
@@ -79,11 +86,13 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 	if len(ids) == 0 {
 		return more, nil
 	}
+
 	if s.Indexed() {
 		if err := s.Dependencies().linkAll(ctx); err != nil {
 			return false, err
 		}
 	}
+
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)
 			AND state+0={done} AND done_us<`+number(cutoff)+r.and+`
@@ -108,10 +117,12 @@ func (s Control) deleteJobs(ctx context.Context, ids []int64) error {
 	if err == nil {
 		err = s.Dependencies().insertEdges(ctx, `nines_job_edges`, links)
 	}
+
 	var batches []int64
 	if err == nil {
 		batches, err = s.Batches().batchesAmong(ctx, ids)
 	}
+
 	for _, query := range []string{
 		`UPDATE nines_job_edges` + s.ifMySQL(` FORCE INDEX (nines_job_edges_after)`, ``) + `
 			SET last_outcome=(SELECT CASE WHEN state={done} THEN outcome ELSE 'missing' END FROM nines_jobs WHERE id=after_id)
@@ -125,6 +136,7 @@ func (s Control) deleteJobs(ctx context.Context, ids []int64) error {
 			err = s.run(ctx, query)
 		}
 	}
+
 	if err == nil {
 		err = s.Events().dropEventsOf(ctx, ids)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // queueLock and the name of a queue name the row of nines_job_locks that holds the queue's rules.
-// Nodes of the first release can read that table, as the migration's triggers require.
+// Nodes of 0.1.0 (d18ce92) can read that table, as the migration's triggers require.
 const queueLock = "queue "
 
 const fromRules = ` FROM nines_job_locks WHERE paused+rate_max>0`
@@ -36,9 +36,9 @@ const AllQueues = "all queues"
 // QueueRules has the rules of the queues that have any.
 type QueueRules map[string]Rules
 
-// Paused reports whether a queue, or the queue of a lane, is paused.
-func (r QueueRules) Paused(lane string) bool {
-	queue, _ := SplitLane(lane)
+// Paused reports whether a queue, or the queue of a subqueue, is paused.
+func (r QueueRules) Paused(subqueue string) bool {
+	queue, _ := SplitLane(subqueue)
 	return r[queue].Paused || r[AllQueues].Paused
 }
 
@@ -74,6 +74,9 @@ func (s Queues) pauseQueue(ctx context.Context, queue string, on bool) error {
 	} else if !on {
 		return s.Keys().unparkAll(ctx)
 	}
+
+	// The queue's ready jobs and suspects may hold places under limit keys. Events make Drain look
+	// at those keys.
 	and := ` AND limit_key IS NOT NULL`
 	if queue != AllQueues {
 		and += ` AND ` + s.inQueue(queue)
@@ -100,6 +103,7 @@ func (s Queues) queuesToPause(ctx context.Context, queue string, on bool) ([]str
 	case !on:
 		return slices.Sorted(maps.Keys(rules)), nil
 	}
+
 	queues, err := s.servedQueues(ctx)
 	return append(queues, AllQueues, "default"), err
 }
@@ -134,17 +138,17 @@ func (s Queues) setPaused(ctx context.Context, queues []string, on bool) error {
 // the last one's queue, so the cost does not grow with the backlog.
 func (s Queues) readyQueues(ctx context.Context) (queues []string, err error) {
 	const pageSize = 100
-	lane := s.ifMySQL(`lane`, `queue`)
+	subqueue := s.ifMySQL(`lane`, `queue`)
 	for last := ""; ; {
-		page, err := collect(ctx, s, column[string], `SELECT `+lane+` FROM `+s.using("claim")+`
-			WHERE {lane}>`+s.quote(last)+` ORDER BY `+lane+` LIMIT `+s.limit(pageSize))
+		page, err := collect(ctx, s, column[string], `SELECT `+subqueue+` FROM `+s.using("claim")+`
+			WHERE {lane}>`+s.quote(last)+` ORDER BY `+subqueue+` LIMIT `+s.limit(pageSize))
 		if err != nil {
 			return nil, err
 		}
 
 		for _, last = range slices.Compact(page) {
 			if queue, tenant := SplitLane(last); tenant != "" {
-				_, last = laneBounds(queue)
+				_, last = subqueueBounds(queue)
 			} else {
 				queues = append(queues, queue)
 			}
@@ -169,6 +173,7 @@ func (s Queues) spreadPause(ctx context.Context, delayed bool) error {
 	if err != nil {
 		return err
 	}
+
 	ready, err := s.readyQueues(ctx)
 	if err != nil {
 		return err
@@ -180,6 +185,7 @@ func (s Queues) spreadPause(ctx context.Context, delayed bool) error {
 	if err != nil || len(queues) == 0 {
 		return err
 	}
+
 	return s.changeRules(ctx, func(tx *Store) error {
 		if rules, err := tx.Queues().QueueRules(ctx); err != nil || !rules[AllQueues].Paused {
 			return err
@@ -196,6 +202,7 @@ func (s Queues) SetRate(ctx context.Context, queue string, most int, interval ti
 	return s.acrossSwitchover(ctx, func() error { return s.changeRules(ctx, set) })
 }
 
+// changeRules runs fn in a transaction that excludes all other changes of rules.
 func (s Queues) changeRules(ctx context.Context, fn func(tx *Store) error) error {
 	return s.locked(ctx, "rules", func(tx *Store) error {
 		if err := fn(tx); err != nil || s.d != dialect.MySQL {
@@ -221,6 +228,7 @@ func (s Queues) excludeOldWorkers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if len(rules) == 0 {
 		return s.run(ctx, `INSERT IGNORE INTO nines_job_legacy (legacy, working) VALUES (1,1)`)
 	}

@@ -37,6 +37,7 @@ func (w *window) room(now int64) int {
 	return room
 }
 
+// add records n starts at a time.
 func (w *window) add(at int64, n int) {
 	slice := w.interval/rateSlices + 1
 	if last := len(w.log) - 1; last >= 0 && w.log[last].At/slice == at/slice {
@@ -81,9 +82,11 @@ func (s Claims) lockWindows(ctx context.Context, c Claim) (queue, tenant *window
 			err = queue.decode()
 		}
 	}
+
 	if err != nil || !c.TenantRate {
 		return queue, tenant, now, err
 	}
+
 	if err := s.Tenants().lockTenant(ctx, c.Tenant); err != nil {
 		return nil, nil, 0, err
 	}
@@ -98,12 +101,14 @@ func (s Claims) claimAtRate(ctx context.Context, c Claim) (jobs []Claimed, wait 
 	if err != nil {
 		return nil, 0, err
 	}
+
 	var windows []*window
 	for _, w := range []*window{queue, tenant} {
 		if w.most > 0 { // a limit may just have been removed
 			windows, c.Limit = append(windows, w), min(c.Limit, w.room(now))
 		}
 	}
+
 	if c.Limit > 0 {
 		if jobs, err = s.claim(ctx, c); err != nil || len(jobs) == 0 || len(windows) == 0 {
 			return jobs, 0, err
@@ -115,12 +120,14 @@ func (s Claims) claimAtRate(ctx context.Context, c Claim) (jobs []Claimed, wait 
 			w.add(now, len(jobs))
 		}
 	}
+
 	if queue.most > 0 {
 		wait = queue.wait(now)
 		if wait == 0 && len(jobs) > 0 && len(jobs) == c.Limit {
 			wait = time.Microsecond // entries may have expired meanwhile
 		}
 	}
+
 	err = s.saveWindow(ctx, queue, `UPDATE nines_job_locks SET rate_log=? WHERE name=`+s.quote(queueLock+c.Queue))
 	if err == nil {
 		err = s.saveWindow(ctx, tenant, `UPDATE nines_job_tenants SET rate_log=?, expires_us=`+

@@ -19,17 +19,20 @@ func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error
 		}
 		j.RunUS = now + j.Delay.Microseconds()
 	}
+
 	// On MySQL a failed insert shares a lock on the key, and two of them could not take it over.
 	id, err := s.findDuplicate(ctx, s.selectLive(), j.Kind, s.storedKey(j.UniqueKey))
 	if err != nil && !errors.Is(err, ErrDuplicate) {
 		return 0, err
 	}
+
 	var loser int64 // the job that has lost the key
 	for range 100 {
 		h, err := s.lockHolder(ctx, id, j)
 		if err != nil {
 			return 0, err
 		}
+
 		switch {
 		case h.state < Running && j.Replace && !h.starved:
 			return id, s.replace(ctx, id, j)
@@ -41,6 +44,7 @@ func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error
 			}
 			loser = id
 		}
+
 		if id, err = s.insertOne(ctx, j); err == nil && j.Replace && loser != 0 {
 			err = s.Attempts().supersede(ctx, loser, j.UniqueKey) // only now, since the caller may commit after an error
 		}
@@ -72,15 +76,18 @@ func (s Inserts) lockHolder(ctx context.Context, id int64, j NewJob) (keyHolder,
 			FROM {by_id} WHERE id=? AND unique_key IS NOT NULL `+mode,
 			[]any{j.MaxDelay.Microseconds(), id}, &h.state, &h.resumes, &overdue)
 	}
+
 	if id == 0 {
 		return h, nil
 	}
+
 	bounded := j.MaxDelay > 0 && !s.Restricted()
 	if bounded {
 		if err := lock(`{lock}`); !errors.Is(err, sql.ErrNoRows) {
 			return h, err
 		}
 	}
+
 	err := lock(`{wait}`)
 	if err == nil && bounded && overdue && h.state < Running {
 		// If the last job to lose the key still waits, locks are not the cause, and jobs would pile up.
@@ -91,6 +98,7 @@ func (s Inserts) lockHolder(ctx context.Context, id int64, j NewJob) (keyHolder,
 			[]any{j.Kind, s.storedKey(j.UniqueKey), j.Kind}, &last)
 		h.starved = last >= Running
 	}
+
 	if errors.Is(err, sql.ErrNoRows) {
 		err = nil
 	}
@@ -106,13 +114,14 @@ func (s Inserts) replace(ctx context.Context, id int64, j NewJob) error {
 	} else if j.RunUS != 0 {
 		runUS = number(j.RunUS)
 	}
+
 	err := s.run(ctx, `UPDATE nines_jobs SET args=?, metadata=?, queue=?, priority=?, max_attempts=?,
 		outcome='pending', uncounted=attempt, crashes=0, position='', error='', progress=0, note='',
 		held=CASE WHEN state={blocked} THEN held ELSE `+timeHold+` END,
 		state=CASE WHEN state={blocked} THEN state
 			WHEN limit_key IS NULL AND `+runUS+`<={start} THEN {ready} ELSE {scheduled} END,
 		run_us=`+runUS+` WHERE id=?`,
-		j.Args, j.Metadata, s.lane(j.Queue, j.Tenant), j.Priority, j.MaxAttempts, id)
+		j.Args, j.Metadata, s.subqueue(j.Queue, j.Tenant), j.Priority, j.MaxAttempts, id)
 	if err != nil {
 		return err
 	}

@@ -98,6 +98,7 @@ func (s Nodes) RescueWaiting(ctx context.Context, a Attempt, v Verdict) (n int, 
 	return n, err
 }
 
+// rescue is Rescue for the jobs that also meet the conditions in and.
 func (s Nodes) rescue(ctx context.Context, orphans []Attempt, v Verdict, and string) (total int, err error) {
 	state := `{ready}`
 	outcome := OutRetryable
@@ -109,6 +110,7 @@ func (s Nodes) rescue(ctx context.Context, orphans []Attempt, v Verdict, and str
 		state = `{scheduled}`
 		more = `, held={for_isolation}, run_us={now}+` + number(v.Delay.Microseconds())
 	}
+
 	history := s.concat(`errors`, s.asText(`attempt-uncounted`), "'\t'", s.asText(`{now}`), "'\t'", `node`,
 		"'\t\""+goneText+"\"\n'")
 	set := `state=CASE WHEN cancel=1 THEN {done} ELSE ` + state + ` END,
@@ -116,6 +118,7 @@ func (s Nodes) rescue(ctx context.Context, orphans []Attempt, v Verdict, and str
 		error='` + goneText + `', errors=` + history + `, owner=NULL, done_us={now}, deadline_us=0,
 		progress=` + livePercent + `, note=` + liveNote + `,
 		uncounted=uncounted+` + number(flag(v.Uncounted)) + `, crashes=` + number(v.Crashes) + more
+
 	for chunk := range slices.Chunk(orphans, batchSize) {
 		n := 0
 		err := s.InTx(ctx, func(tx *Store) error {
@@ -163,10 +166,12 @@ func (s Nodes) Suspects(ctx context.Context, queues []string, kinds []Kind) ([]S
 	if len(queues) == 0 {
 		return nil, nil
 	}
+
 	served := make([]string, len(queues))
 	for i, queue := range queues {
 		served[i] = s.inQueue(queue)
 	}
+
 	return collect(ctx, s, func(j *Suspect) []any {
 		return []any{&j.ID, &j.Lane, &j.Crashes, &j.key.Kind, &j.key.Key, &j.limitMax}
 	}, `SELECT id, queue, crashes, kind, COALESCE(limit_key,''), limit_max FROM `+s.using("held")+`
@@ -182,6 +187,7 @@ func (s Nodes) suspectHasRoom(ctx context.Context, j *Suspect) (bool, error) {
 	if err := s.Keys().lockKeys(ctx, limitFamily+j.key.Kind, []string{j.key.Key}); err != nil {
 		return false, err
 	}
+
 	var busy int
 	err := s.one(ctx, `SELECT count(*)`+s.Keys().fromKey(j.key.Kind, s.quote(j.key.Key))+countsAgainstLimit, nil, &busy)
 	return busy < j.limitMax, err

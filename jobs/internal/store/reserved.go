@@ -48,6 +48,7 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 	if r.s.Simulated() || (r.s.d == dialect.SQLite && connbudget.Size(r.s.db) < 2) {
 		return fn(r.s)
 	}
+
 	if r.share.Load() == nil {
 		r.share.Store(connbudget.Join(r.s.db, r.s.d, 0))
 	}
@@ -92,7 +93,7 @@ func (s *Store) target() querier {
 }
 
 // ConnectionLimit returns the number of connections that the server allows this user. It returns -1
-// if there is no limit or the server refuses to tell, and 0 if the server does not respond.
+// if there is no limit or the server refuses the query, and 0 if the server does not respond.
 func (s Reports) ConnectionLimit(ctx context.Context) int {
 	if s.d == dialect.SQLite {
 		return -1

@@ -200,6 +200,7 @@ func (s Attempts) perResult(results []Result, sqlType string, of func(Result) an
 	for i, res := range results {
 		values[i] = of(res)
 	}
+
 	if len(results) == 1 {
 		return `?`, values
 	}

@@ -30,6 +30,7 @@ func (s Control) retrySelected(ctx context.Context, f Filter, and string) (n int
 	if err != nil {
 		return 0, false, err
 	}
+
 	slices.Reverse(sel.ids)
 	n, err = s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
 		n, err := tx.Control().retry(ctx, ids)
@@ -44,6 +45,7 @@ func (s Control) retry(ctx context.Context, ids []int64) (n int, err error) {
 	if err := s.Attempts().restoreKeys(ctx, ids); err != nil {
 		return 0, err
 	}
+
 	type job struct {
 		id          int64
 		keyed, done bool
@@ -53,9 +55,12 @@ func (s Control) retry(ctx context.Context, ids []int64) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
+
+	// Jobs with unique keys are retried singly, because each may conflict with another job.
 	if _, err = s.updateIDs(ctx, ids, retried, ` AND unique_key IS NULL`); err != nil {
 		return 0, err
 	}
+
 	var revived []int64
 	for _, j := range jobs {
 		ok := true
@@ -69,9 +74,11 @@ func (s Control) retry(ctx context.Context, ids []int64) (n int, err error) {
 			revived = append(revived, j.id)
 		}
 	}
+
 	if len(revived) == 0 {
 		return n, nil
 	}
+
 	if err = s.Events().dropEventsOf(ctx, revived); err == nil {
 		err = s.Batches().restartPasses(ctx, revived)
 	}
@@ -91,6 +98,7 @@ func (s Control) retryKeyed(ctx context.Context, id int64) (bool, error) {
 		s.ifMySQL(``, ` AND (state={scheduled} OR NOT EXISTS (SELECT 1
 			FROM nines_jobs o WHERE o.state<{done} AND o.unique_key=nines_jobs.unique_key
 			AND o.kind=nines_jobs.kind))`), id)
+
 	if s.d == dialect.MySQL && s.duplicateKey(err) {
 		return false, nil
 	}

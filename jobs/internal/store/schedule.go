@@ -164,6 +164,7 @@ func (s Schedules) DeleteSchedule(ctx context.Context, name string) (found bool,
 		if err != nil {
 			return err
 		}
+
 		ids, err := tx.ids(ctx, `SELECT id FROM nines_jobs WHERE {live_of}=? AND state<{done} AND state+0<{running}`, name)
 		found = n > 0 || len(ids) > 0
 		for chunk := range slices.Chunk(ids, batchSize) {
@@ -176,6 +177,7 @@ func (s Schedules) DeleteSchedule(ctx context.Context, name string) (found bool,
 		}
 		return err
 	}
+
 	err = s.acrossSwitchover(ctx, func() error { return s.inTxUntilNoDeadlock(ctx, remove) })
 	return found, err
 }

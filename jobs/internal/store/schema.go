@@ -12,8 +12,8 @@ import (
 )
 
 // lateIndexes are the indexes that the migration leaves out on a large PostgreSQL table. It cannot
-// build them concurrently: that waits for all older snapshots, and an election follower of the
-// first release keeps one until it is upgraded. Every statement also works without them.
+// build them concurrently: that waits for all older snapshots, and an election follower of 0.1.0
+// (d18ce92) keeps one until it is upgraded. Every statement also works without them.
 //
 // The predicates add 0 to the state, so that a statement matches either these or the older indexes.
 var lateIndexes = map[string]string{
@@ -36,12 +36,14 @@ func (s Schema) Inspect(ctx context.Context) error {
 		err := s.run(ctx, `INSERT INTO nines_job_events (topic, job_id) SELECT topic, job_id FROM nines_job_events WHERE 1=0`)
 		s.restricted.Store(s.d.Permanent(err))
 	}
+
 	if s.d == dialect.MySQL {
 		var version string
 		err := s.one(ctx, `SELECT VERSION()`, nil, &version)
 		s.mariaDB.Store(strings.Contains(version, "MariaDB"))
 		return err
 	}
+
 	if s.d != dialect.Postgres {
 		return nil
 	}
@@ -72,6 +74,7 @@ func (s Schema) missingIndexes(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	missing := slices.DeleteFunc(slices.Sorted(maps.Keys(lateIndexes)),
 		func(name string) bool { return slices.Contains(valid, name) })
 	s.unindexed.Store(len(missing) > 0)
@@ -105,6 +108,7 @@ func (s Schema) BuildIndexes(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		missing, err := s.missingIndexes(ctx)
 		if err != nil || len(missing) == 0 || !free {
 			return err
@@ -121,16 +125,19 @@ func (s Schema) buildIndex(ctx context.Context, name string) error {
 		return err
 	}
 	defer release()
+
 	conn, err := s.db.Conn(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	restore, err := migrate.LiftQueryTimeout(ctx, conn)
 	if err != nil {
 		return err
 	}
 	defer restore()
+
 	// A build that was interrupted leaves an invalid index.
 	if _, err := conn.ExecContext(ctx, `DROP INDEX CONCURRENTLY IF EXISTS `+name); err != nil {
 		return err

@@ -61,6 +61,7 @@ func (s Events) Settle(ctx context.Context, c Changes) (n int, deferred bool, er
 		}
 		n, c.Orders, left.Ended = n+r.links, append(c.Orders, r.orders...), append(left.Ended, r.left...)
 	}
+
 	m, orders, orderErr := s.Keys().admitOrdered(ctx, c.Orders)
 	k, limits, limitErr := s.Keys().admitLimited(ctx, c.Limits)
 	left.Orders = orders
@@ -80,6 +81,7 @@ func (s Events) Defer(ctx context.Context, c Changes) error {
 	for _, key := range c.Orders {
 		rows = append(rows, `({changed},0,NULL,NULL,`+s.quote(key)+`)`)
 	}
+
 	for chunk := range slices.Chunk(distinct(rows), batchSize) {
 		if err := s.run(ctx, insertChanged+`VALUES `+strings.Join(chunk, ",")); err != nil {
 			return err
@@ -107,7 +109,8 @@ func (s Events) announce(ctx context.Context, ids []int64, and string) error {
 const isAwaited = ` AND (limit_key IS NOT NULL OR order_key IS NOT NULL
 	OR (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1) IS NOT NULL)`
 
-// settleEnded is that call. The change has been made, so it leaves a failure to the sweeps.
+// settleEnded is the call of Settle that isAwaited requires. The change has been made, so it leaves
+// a failure to the sweeps.
 func (s Events) settleEnded(ctx context.Context, ids []int64) {
 	if !s.Restricted() {
 		_, _, _ = s.Settle(ctx, Changes{Ended: ids})
@@ -143,6 +146,7 @@ func (s Events) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, e
 	if len(events) == 0 {
 		return 0, false, err
 	}
+
 	var c Changes
 	var ids []int64
 	for _, e := range events {
@@ -152,13 +156,17 @@ func (s Events) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, e
 		}
 		c.Add(e.limit, e.order)
 	}
+
 	n, deferred, err := s.Settle(ctx, c)
+	// If nothing has moved, the jobs to cancel may have unique keys that are never free; see
+	// keyFree.
 	if err == nil && deferred && n == 0 && len(c.Ended) > 0 {
 		n, err = s.Dependencies().resolveWaiting(ctx, keys, c.Ended)
 	}
 	if err != nil {
 		return n, false, err
 	}
+
 	dropped, err := s.dropEvents(ctx, ids)
 	return n, n > 0 || (!deferred && dropped > 0), err
 }

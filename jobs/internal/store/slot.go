@@ -110,6 +110,7 @@ func (s Schedules) advanceWithCases(all []Advance) (string, []any) {
 		next.WriteString(` WHEN ? THEN ` + number(a.NextUS))
 		last.WriteString(` WHEN ? THEN ` + number(a.LastUS))
 	}
+
 	// MySQL would wait for the rows of other schedulers if it scanned a small table.
 	query := `UPDATE nines_job_schedules` + s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``) + `
 		SET next_us=CASE name` + next.String() + ` END, last_us=CASE name` + last.String() + ` END
@@ -156,6 +157,7 @@ func (slot *Slot) values(now int64) []any {
 	case c.LimitKey == "" && slot.RunUS <= now:
 		state = Ready
 	}
+
 	return []any{c.Kind, c.Queue, c.Name, orNull(c.LimitKey), c.Args, outcome, slot.Skipped,
 		c.Priority, c.MaxAttempts, c.LimitMax, int(state), int(hold), slot.DueUS, slot.RunUS, slot.DeadlineUS, done}
 }
@@ -171,11 +173,13 @@ func (s Schedules) InsertSlots(ctx context.Context, slots []Slot, now int64) err
 			tuples = append(tuples, `(`+marks(len(values))+`, `+blankValues+`)`)
 			args = append(args, values...)
 		}
+
 		rows := `VALUES ` + strings.Join(tuples, ",")
 		if s.d == dialect.Postgres {
 			rows, args = unnest(slotTypes, args)
 			rows = `SELECT *, ` + blankValues + ` FROM ` + rows
 		}
+
 		err := s.run(ctx, `INSERT INTO nines_jobs (`+slotColumns+`, `+blankColumns+`) `+rows+
 			s.ifMySQL(` ON DUPLICATE KEY UPDATE id=id`, ` ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`), args...)
 		if err != nil {
@@ -191,11 +195,13 @@ func (s Schedules) ReplaceLive(ctx context.Context, names []string) (running []i
 	if len(names) == 0 {
 		return nil, nil
 	}
+
 	from, args := s.liveJobsOf(names)
 	ids, err := s.ids(ctx, `SELECT id`+from, args...)
 	if err != nil {
 		return nil, err
 	}
+
 	free, locked, err := s.lockFree(ctx, distinct(ids), nil)
 	if err == nil {
 		running, err = s.Control().cancel(ctx, free, s.quote("replaced by a newer slot"), ``)

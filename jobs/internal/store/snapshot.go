@@ -38,14 +38,17 @@ func (s Reports) OldSnapshot(ctx context.Context, n int, age time.Duration) (old
 		if err != nil {
 			return false, err
 		}
+
 		nth, err := s.ids(ctx, `SELECT id FROM `+s.using("done")+` WHERE {done_us}>`+number(since)+`
 			AND {done_us}<={start}-`+number(age.Microseconds())+` LIMIT 1 OFFSET `+number(n-1))
 		return len(nth) > 0, err
 	}
+
 	newer := func(n int) string {
 		return `(SELECT age(xmin) FROM nines_jobs WHERE {done_us}<={start}-` + number(age.Microseconds()) + `
 			ORDER BY done_us DESC OFFSET ` + s.limit(n) + ` LIMIT 1) BETWEEN 0 AND oldest`
 	}
+
 	// The first two conditions spare most calls the longer scan. Autovacuum has no user.
 	err = s.one(ctx, `SELECT (CASE WHEN oldest<8 THEN false WHEN `+newer(0)+` THEN `+newer(n-1)+` END) IS TRUE
 		FROM (SELECT GREATEST(max(age(backend_xmin)), (SELECT max(age(xmin)) FROM pg_replication_slots)) AS oldest

@@ -44,9 +44,11 @@ func (s *Store) newMacros() *strings.Replacer {
 		pairs = append(pairs, name, fmt.Sprint(value))
 	}
 	named := strings.NewReplacer(pairs...)
+
 	for _, m := range indexMacros {
 		pairs = append(pairs, m.name, named.Replace(s.ifMySQL(m.mysql, m.partial)))
 	}
+
 	if s.d == dialect.SQLite {
 		pairs = append(pairs, "{lock}", "", "{wait}", "", "{lock_to_update}", "", "{share}", "")
 	} else {
@@ -55,6 +57,7 @@ func (s *Store) newMacros() *strings.Replacer {
 			"{share}", s.ifMySQL("LOCK IN SHARE MODE", "FOR SHARE"))
 	}
 	pairs = append(pairs, "{key_free}", s.ifMySQL(keyFree, "1=1"))
+
 	if s.clock == nil {
 		now := clockSQL[s.d]
 		start := clockSQL[s.d]
@@ -63,6 +66,7 @@ func (s *Store) newMacros() *strings.Replacer {
 		}
 		pairs = append(pairs, "{now}", now, "{start}", start)
 	}
+
 	pairs = append(pairs, "{batch}", s.limit(batchSize))
 	return strings.NewReplacer(pairs...)
 }

@@ -52,11 +52,14 @@ func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error)
 			return nil, err
 		}
 	}
+
+	// The ready jobs come last, a page at a time.
 	for last := (Count{}); ; last = all[len(all)-1] {
-		if queue, tenant := SplitLane(last.Queue); tenant != "" { // a queue can have any number of lanes
-			_, last.Queue = laneBounds(queue)
+		if queue, tenant := SplitLane(last.Queue); tenant != "" { // A queue has any number of subqueues.
+			_, last.Queue = subqueueBounds(queue)
 			last.Kind = ""
 		}
+
 		var n int64
 		switch {
 		case !s.Indexed():
@@ -70,6 +73,7 @@ func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error)
 		default:
 			n, err = count("kind", `{kind_lane}>? ORDER BY `+s.ifMySQL(`lane`, `queue`)+`, kind`, last.Queue)
 		}
+
 		if err != nil || n < int64(limit) {
 			return all, err
 		}

@@ -1,6 +1,3 @@
-// Package store holds all SQL of package jobs, for PostgreSQL, MySQL and SQLite.
-//
-// Times are microseconds since 1970 by the database's clock.
 package store
 
 import (
@@ -158,6 +155,7 @@ func (s *Store) one(ctx context.Context, query string, args []any, dest ...any) 
 		}
 		return tx.QueryRowContext(ctx, s.Expand(query), args...).Scan(dest...)
 	}
+
 	missing := sql.ErrNoRows
 	err := s.each(ctx, query, args, func(rows *sql.Rows) error {
 		missing = nil

@@ -7,9 +7,9 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// A job is stranded if it is Blocked, but no link or key leads to it. The second release removes
-// links without locking their job. If another node removes the job's other links at that moment,
-// the job can be left ForJobs without a link, or ForOrder without an order key.
+// A job is stranded if it is Blocked, but no link or key leads to it. Nodes of 0.1.0 (f99779b)
+// remove links without locking their job. If another node removes the job's other links at that
+// moment, the job can be left ForJobs without a link, or ForOrder without an order key.
 
 // isStranded returns a condition on a job that uses no index of nines_jobs.
 func (s Dependencies) isStranded() string {
@@ -104,7 +104,7 @@ func (s Dependencies) relink(ctx context.Context, locked []int64) (int, error) {
 		ids = append(ids, j.id)
 		edges = append(edges, j.edges()...)
 	}
-	if err := s.insertEdges(ctx, `nines_job_edges`, edges); err != nil { // the second release writes none
+	if err := s.insertEdges(ctx, `nines_job_edges`, edges); err != nil { // 0.1.0 (f99779b) writes none.
 		return 0, err
 	}
 

@@ -89,6 +89,7 @@ func (s Sweeps) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, er
 				args = nil // a tab sorts before the padded empty string
 			}
 		}
+
 		c.Limits, err = nextPage(ctx, s.Store, at, func(k *LimitKey) []any { return []any{&k.Kind, &k.Key} },
 			func(k LimitKey) Cursor { return Cursor{Kind: k.Kind, Key: k.Key} },
 			`SELECT kind, {live_key} FROM `+s.using("key")+` WHERE state<{done} AND `+after+` ORDER BY `+order, args...)
@@ -96,6 +97,7 @@ func (s Sweeps) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, er
 	if err != nil {
 		return 0, err
 	}
+
 	n, _, err := s.Events().Settle(ctx, c)
 	return n, err
 }
@@ -133,6 +135,7 @@ func (s Sweeps) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(co
 		where = `{blocked_by}=`
 	}
 	where += number(hold)
+
 	switch {
 	case *at == (Cursor{}):
 	case hold == ForBatch && s.d == dialect.MySQL: // a Blocked job has no time in the index
@@ -140,6 +143,7 @@ func (s Sweeps) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(co
 	default:
 		where += fmt.Sprintf(` AND {waits_us}>=%[1]d AND ({waits_us}>%[1]d OR id>%[2]d)`, at.US, at.N)
 	}
+
 	page, err := nextPage(ctx, s.Store, at, func(j *heldJob) []any { return []any{&j.id, &j.runUS, &j.queue} },
 		func(j heldJob) Cursor { return Cursor{US: j.runUS, N: j.id} },
 		`SELECT id, run_us, queue FROM `+s.using("held")+` WHERE `+where+` ORDER BY `+order)
@@ -160,6 +164,7 @@ func (s Sweeps) SweepNext(ctx context.Context, sweep Sweep) (n int, more bool, e
 	if json.Unmarshal([]byte(place), &at) != nil {
 		at = Cursor{}
 	}
+
 	before := at
 	n, err = s.SweepPage(ctx, sweep, &at)
 	if at != before {

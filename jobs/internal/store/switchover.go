@@ -17,7 +17,8 @@ func (s *Store) inTxAcrossSwitchover(ctx context.Context, fn func(tx *Store) err
 }
 
 // acrossSwitchover runs a transaction, and repeats it on the next master if a demoted one refuses
-// it. dbrouter does that itself only when the first statement is refused, and ours sets a timeout.
+// it. dbrouter does that itself only when the first statement is refused, and the first statement
+// here merely sets a timeout.
 //
 // It is meant for the application's calls. Background work must see the refusal, because its
 // premises expire: a node that could not send a heartbeat must not be evicted afterwards.

@@ -10,42 +10,45 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// The jobs of one tenant in a queue are a lane: the column queue has the value "QUEUE for TENANT".
-// The indexes of ready jobs thus keep tenants apart, and all other rules work as for any job. No
-// queue has a space in its name, so nodes of earlier releases never claim from a lane.
-const laneInfix = " for "
+// The jobs of one tenant in a queue are a subqueue: the column queue has the value "QUEUE for
+// TENANT". The indexes of ready jobs thus keep tenants apart, and all other rules work as for any
+// job. No queue has a space in its name, so nodes of earlier releases never claim from a subqueue.
+//
+// Exported names, the macros and the generated column on MySQL call such a value a lane.
+const tenantInfix = " for "
 
 // MaxLane is how many bytes a queue's name and a tenant may have together.
-const MaxLane = 190 - len(laneInfix) - 1
+const MaxLane = 190 - len(tenantInfix) - 1
 
 // AllTenants names the rate limit of each tenant that has none of its own.
 const AllTenants = "*"
 
-func (s *Store) lane(queue, tenant string) string {
+// subqueue returns the value of the column queue for the jobs of a tenant, which may be "".
+func (s *Store) subqueue(queue, tenant string) string {
 	if tenant == "" {
 		return queue
 	}
-	return queue + laneInfix + s.storedKey(tenant)
+	return queue + tenantInfix + s.storedKey(tenant)
 }
 
 // SplitLane returns the queue and the tenant for a value of the column queue.
-func SplitLane(lane string) (queue, tenant string) {
-	queue, tenant, _ = strings.Cut(lane, laneInfix)
+func SplitLane(subqueue string) (queue, tenant string) {
+	queue, tenant, _ = strings.Cut(subqueue, tenantInfix)
 	return queue, PlainKey(tenant)
 }
 
-// laneBounds returns two strings that enclose the lanes of a queue in every collation. They differ
-// in a letter, because some collations ignore spaces and punctuation.
-func laneBounds(queue string) (low, high string) { return queue + " fo", queue + " fp" }
+// subqueueBounds returns two strings that enclose the subqueues of a queue in every collation. They
+// differ in a letter, because some collations ignore spaces and punctuation.
+func subqueueBounds(queue string) (low, high string) { return queue + " fo", queue + " fp" }
 
-// inLaneOf matches the jobs of a queue that have a tenant.
-func (s *Store) inLaneOf(queue string) string {
-	return `substr(queue,1,` + number(len(queue+laneInfix)) + `)=` + s.quote(queue+laneInfix)
+// inSubqueueOf matches the jobs of a queue that have a tenant.
+func (s *Store) inSubqueueOf(queue string) string {
+	return `substr(queue,1,` + number(len(queue+tenantInfix)) + `)=` + s.quote(queue+tenantInfix)
 }
 
 // inQueue matches all jobs of a queue.
 func (s *Store) inQueue(queue string) string {
-	return `(queue=` + s.quote(queue) + ` OR ` + s.inLaneOf(queue) + `)`
+	return `(queue=` + s.quote(queue) + ` OR ` + s.inSubqueueOf(queue) + `)`
 }
 
 // ofTenant matches the jobs of a tenant.
@@ -54,7 +57,7 @@ func (s *Store) ofTenant(tenant string) string {
 	if s.d == dialect.Postgres {
 		space = `strpos(queue,' ')`
 	}
-	return `substr(queue,` + space + `)=` + s.quote(s.lane("", tenant))
+	return `substr(queue,` + space + `)=` + s.quote(s.subqueue("", tenant))
 }
 
 // Turn is a tenant that has ready jobs. The tenant "" stands for the jobs without one.
@@ -68,17 +71,18 @@ type Turn struct {
 // Open reports whether a claim may find a job.
 func (t Turn) Open() bool { return !t.Empty && t.Wait == 0 }
 
-// lanePage is how many lanes, or on MySQL jobs, one statement of Turns reads.
-const lanePage = 32
+// subqueuePage is how many subqueues, or on MySQL jobs, one statement of Turns reads.
+const subqueuePage = 32
 
 // Turns returns about n tenants of a queue in a circular order, beginning after last. whole reports
 // that there are no others. The circle always includes "". After timeout it returns those it has.
 func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n int, timeout time.Duration) (turns []Turn, whole bool, err error) {
-	low, high := laneBounds(queue)
+	low, high := subqueueBounds(queue)
 	after := low
 	if last != "" {
-		after = s.lane(queue, last)
+		after = s.subqueue(queue, last)
 	}
+
 	seen := map[string]bool{}
 	add := func(t Turn) {
 		whole = whole || seen[t.Tenant]
@@ -86,24 +90,28 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 			seen[t.Tenant], turns = true, append(turns, t)
 		}
 	}
+
 	for began := time.Now(); len(turns) < n && !whole && (turns == nil || time.Since(began) < timeout); {
-		lanes, end, err := s.lanesBetween(ctx, after, high, kinds)
+		subqueues, end, err := s.subqueuesBetween(ctx, after, high, kinds)
 		if err != nil {
 			return nil, false, err
 		}
-		for _, l := range lanes {
+		for _, l := range subqueues {
 			if q, tenant := SplitLane(l.name); q == queue {
 				add(Turn{Tenant: tenant, Empty: !l.served})
 			}
 			after = l.name
 		}
+
+		// After the last tenant comes "", and then the first tenant.
 		if end {
 			add(Turn{})
 			whole = whole || last == ""
 			after = low
 		}
 	}
-	// An unused share would cost each tenant a second claim.
+	// The tenant "" is listed without a look at its jobs. If it has none, its unused share would
+	// cost each other tenant a second claim.
 	if i := slices.Index(turns, Turn{}); i >= 0 && len(turns) > 2 {
 		if err := s.one(ctx, `SELECT NOT (`+s.hasReady(s.quote(queue), kinds)+`)`, nil, &turns[i].Empty); err != nil {
 			return nil, false, err
@@ -114,18 +122,20 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 
 // TurnsOf is Turns for the given tenants.
 func (s Tenants) TurnsOf(ctx context.Context, queue string, tenants []string, kinds []Kind) ([]Turn, error) {
-	turns, lanes := make([]Turn, len(tenants)), make([]string, len(tenants))
+	turns, subqueues := make([]Turn, len(tenants)), make([]string, len(tenants))
 	for i, tenant := range tenants {
-		lanes[i] = s.lane(queue, tenant)
+		subqueues[i] = s.subqueue(queue, tenant)
 	}
-	ready, err := perKey(ctx, s.Store, lanes, column[bool], func(lane string) string {
-		return `SELECT ` + s.hasReady(lane, kinds) + ` AS ready`
+
+	ready, err := perKey(ctx, s.Store, subqueues, column[bool], func(subqueue string) string {
+		return `SELECT ` + s.hasReady(subqueue, kinds) + ` AS ready`
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	for i, tenant := range tenants {
-		turns[i] = Turn{Tenant: tenant, Empty: !ready[lanes[i]][0]}
+		turns[i] = Turn{Tenant: tenant, Empty: !ready[subqueues[i]][0]}
 	}
 	return turns, s.addRates(ctx, turns)
 }
@@ -142,13 +152,14 @@ func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (ten
 	const page = 10 * batchSize
 	newest = after
 	jobs := 0
+
 	err = s.each(ctx, `SELECT queue, max(id), count(*) FROM (SELECT queue, id FROM {by_id} WHERE id>`+number(after)+`
 		ORDER BY id LIMIT `+s.limit(page)+`) page GROUP BY queue`, nil, func(rows *sql.Rows) error {
-		var lane string
+		var subqueue string
 		var id int64
 		var n int
-		err := rows.Scan(&lane, &id, &n)
-		if q, tenant := SplitLane(lane); q == queue {
+		err := rows.Scan(&subqueue, &id, &n)
+		if q, tenant := SplitLane(subqueue); q == queue {
 			tenants = append(tenants, tenant)
 		}
 		newest = max(newest, id)
@@ -158,47 +169,50 @@ func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (ten
 	return tenants, newest, jobs < page, err
 }
 
-// hasReady is true if the lane that an expression yields may have a ready job of one of the kinds.
-func (s Tenants) hasReady(lane string, kinds []Kind) string {
+// hasReady returns a condition that the subqueue which an expression yields may have a ready job of
+// one of the kinds.
+func (s Tenants) hasReady(subqueue string, kinds []Kind) string {
 	if !s.Indexed() {
 		return `1=1`
 	}
-	return `(SELECT 1 FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + lane + ` AND kind IN (` + s.kindList(kinds) + `)
+	return `(SELECT 1 FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + subqueue + ` AND kind IN (` + s.kindList(kinds) + `)
 		ORDER BY kind LIMIT 1) IS NOT NULL`
 }
 
-// readyLane is a lane that has ready jobs.
-type readyLane struct {
+// readySubqueue is a subqueue that has ready jobs.
+type readySubqueue struct {
 	name   string
 	served bool // some of them may have one of the claimer's kinds
 }
 
-func (l *readyLane) fields() []any { return []any{&l.name, &l.served} }
+func (l *readySubqueue) fields() []any { return []any{&l.name, &l.served} }
 
-// lanesBetween returns the first lanes between two bounds, and whether those are all.
-func (s Tenants) lanesBetween(ctx context.Context, low, high string, kinds []Kind) (lanes []readyLane, end bool, err error) {
-	if s.d != dialect.MySQL { // each step skips the jobs of one lane
-		lanes, err = collect(ctx, s, (*readyLane).fields, `WITH RECURSIVE l(name, i) AS (SELECT CAST(`+s.quote(low)+` AS text), 0
+// subqueuesBetween returns the first subqueues between two bounds, and whether those are all.
+func (s Tenants) subqueuesBetween(ctx context.Context, low, high string, kinds []Kind) (subqueues []readySubqueue, end bool, err error) {
+	if s.d != dialect.MySQL { // Each step skips the jobs of one subqueue.
+		subqueues, err = collect(ctx, s, (*readySubqueue).fields, `WITH RECURSIVE l(name, i) AS (SELECT CAST(`+s.quote(low)+` AS text), 0
 			UNION ALL SELECT (SELECT queue FROM nines_jobs WHERE {lane}>l.name AND queue<`+s.quote(high)+` ORDER BY queue LIMIT 1), i+1
-				FROM l WHERE name IS NOT NULL AND i<`+number(lanePage)+`)
+				FROM l WHERE name IS NOT NULL AND i<`+number(subqueuePage)+`)
 			SELECT name, `+s.hasReady(`l.name`, kinds)+` FROM l WHERE i>0 AND name IS NOT NULL ORDER BY i`)
-		return lanes, len(lanes) < lanePage, err
+		return subqueues, len(subqueues) < subqueuePage, err
 	}
+
 	// MySQL does not start a range scan at the value of an outer row.
-	jobs, err := collect(ctx, s, (*readyLane).fields, `SELECT lane, kind IN (`+s.kindList(kinds)+`) FROM `+s.using("kind")+`
-		WHERE lane>`+s.quote(low)+` AND lane<`+s.quote(high)+` ORDER BY lane LIMIT `+number(lanePage))
+	jobs, err := collect(ctx, s, (*readySubqueue).fields, `SELECT lane, kind IN (`+s.kindList(kinds)+`) FROM `+s.using("kind")+`
+		WHERE lane>`+s.quote(low)+` AND lane<`+s.quote(high)+` ORDER BY lane LIMIT `+number(subqueuePage))
 	for _, j := range jobs {
-		if n := len(lanes); n == 0 || lanes[n-1].name != j.name {
-			lanes = append(lanes, j)
+		if n := len(subqueues); n == 0 || subqueues[n-1].name != j.name {
+			subqueues = append(subqueues, j)
 		} else if j.served {
-			lanes[n-1] = j
+			subqueues[n-1] = j
 		}
 	}
-	end = len(jobs) < lanePage
+
+	end = len(jobs) < subqueuePage
 	if !end {
-		lanes[len(lanes)-1].served = true // its other jobs are not on the page
+		subqueues[len(subqueues)-1].served = true // its other jobs are not on the page
 	}
-	return lanes, end, err
+	return subqueues, end, err
 }
 
 // turnPlace and the name of a queue name the row of nines_job_sweeps that has the tenant whose job
@@ -226,6 +240,7 @@ func (s Tenants) addRates(ctx context.Context, turns []Turn) error {
 	if len(tenants) == 0 {
 		return nil
 	}
+
 	windows, now, err := s.tenantWindows(ctx, tenants)
 	for i, t := range turns {
 		if w := windows[t.Tenant]; w != nil && w.most > 0 {
@@ -242,6 +257,7 @@ func (s Tenants) tenantWindows(ctx context.Context, tenants []string) (all map[s
 	for _, tenant := range tenants {
 		all[tenant], names = &window{}, append(names, s.quote(s.storedKey(tenant)))
 	}
+
 	err = s.each(ctx, `SELECT name, rate_max, rate_us, rate_log, {start} FROM nines_job_tenants
 		WHERE name IN (`+strings.Join(names, ",")+`)`, nil, func(rows *sql.Rows) error {
 		var name string
@@ -252,6 +268,8 @@ func (s Tenants) tenantWindows(ctx context.Context, tenants []string) (all map[s
 		all[PlainKey(name)] = w
 		return w.decode()
 	})
+
+	// A tenant without a limit of its own has that of AllTenants.
 	for _, w := range all {
 		if w.most == 0 {
 			w.most, w.interval = all[AllTenants].most, all[AllTenants].interval

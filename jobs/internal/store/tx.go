@@ -84,6 +84,7 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 	case s.d == dialect.Postgres:
 		return s.transact(ctx, on, readCommitted, s.postgresSettings(ctx, idle), fn)
 	}
+
 	// The other dialects may have to clean the connection up after the transaction.
 	if _, pool := on.(DB); pool {
 		conn, err := s.db.Conn(ctx)
@@ -93,9 +94,11 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 		defer conn.Close()
 		on = conn
 	}
+
 	if s.d == dialect.SQLite {
 		return s.transact(ctx, on, nil, takeWriteLock, fn)
 	}
+
 	// MySQL has the timeout only for the session, so the connection needs its own value back.
 	began := false
 	defer cleanUp(ctx, on, func(ctx context.Context, conn *sql.Conn) error {
@@ -158,12 +161,14 @@ func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, 
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
+
 	if _, err := tx.ExecContext(ctx, first); err != nil {
 		return err
 	}
 	if err := fn(s.bind(tx)); err != nil {
 		return err
 	}
+
 	if err := tx.Commit(); err != nil {
 		cleanUp(ctx, on, func(ctx context.Context, conn *sql.Conn) error {
 			s.d.AfterFailedCommit(ctx, conn, err)

@@ -54,13 +54,16 @@ func (s Inserts) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, erro
 	if err != nil {
 		return 0, err
 	}
+
 	length := j.UniquePeriod.Microseconds()
 	start := cmp.Or(j.RunUS, now) / length * length
 	j.UniqueKey += "@" + time.UnixMicro(start).UTC().Format(time.RFC3339Nano) + "/" + j.UniquePeriod.String()
 	name := fmt.Sprintf("%x", sha256.Sum256([]byte(j.Kind+" "+j.UniqueKey)))
+
 	if id, err := s.findDuplicate(ctx, selectPeriod, name); err != nil {
 		return id, err
 	}
+
 	expires := max(start, now) + length
 	if s.d == dialect.MySQL {
 		if may, err := s.mayRewrite(ctx, `nines_job_periods`, `job_id`); err != nil {
@@ -69,15 +72,18 @@ func (s Inserts) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, erro
 			return s.insertPeriodFirst(ctx, j, name, expires)
 		}
 	}
+
 	id, err := s.insertOne(ctx, j)
 	if err != nil {
 		return id, err
 	}
+
 	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)`+
 		s.ifMySQL(``, ` ON CONFLICT DO NOTHING`), name, id, expires)
 	if n == 1 || (err != nil && !s.duplicateKey(err)) {
 		return id, err
 	}
+
 	// Another job was enqueued and has finished since the first query's snapshot.
 	first, err := s.findDuplicate(ctx, s.current(selectPeriod), name)
 	if err == nil { // its period has just been pruned

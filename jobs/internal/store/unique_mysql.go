@@ -20,6 +20,7 @@ func (s Inserts) mayRewrite(ctx context.Context, table, column string) (bool, er
 	if _, known := s.rewritable.Load(table); known {
 		return true, nil
 	}
+
 	for _, probe := range []string{`UPDATE ` + table + ` SET ` + column + `=` + column, `DELETE FROM ` + table} {
 		if err := s.run(ctx, probe+` WHERE 0 LIMIT 1`); dialect.Is(err, dialect.Denied) {
 			return false, nil
@@ -42,6 +43,7 @@ func (s Inserts) insertViaPlaceholder(ctx context.Context, j NewJob) (int64, err
 	if err != nil {
 		return 0, err
 	}
+
 	id, err := s.takeKey(ctx, j, func() (int64, error) {
 		err := s.run(ctx, `UPDATE nines_jobs SET unique_key=? WHERE id=?`, key, own)
 		if s.duplicateKey(err) {
@@ -83,6 +85,7 @@ func (s Inserts) insertPeriodFirst(ctx context.Context, j NewJob, name string, e
 	if err != nil {
 		return 0, err
 	}
+
 	id, err := s.insertOne(ctx, j)
 	if err == nil {
 		if err = s.run(ctx, `UPDATE nines_job_periods SET job_id=? WHERE name=?`, id, name); err == nil {

@@ -39,10 +39,12 @@ func runnerMetrics(t *prom.Table, s jobs.Stats) {
 	t.Counter("slots_total", "Scheduled jobs that this process enqueued.", float64(s.Slots))
 	t.Counter("rescued_total", "Jobs that this process rescued from dead nodes.", float64(s.Rescued))
 	t.Counter("faults_total", "Database operations that failed or timed out.", float64(s.Faults))
+
 	live := t.Gauges("live_jobs", "Jobs of the whole cluster that have not finished, by state, counted to 10,000 of each.", "state")
 	for _, state := range []string{jobs.StatePending, jobs.StateRunning, jobs.StateRetryable} {
 		live(float64(s.Live[state]), state)
 	}
+
 	attempts := t.Counters("attempts_total", "Finished attempts in this process, by outcome. The outcome taken means that the attempt was stale.", "outcome")
 	attempts(float64(s.Succeeded), jobs.StateSucceeded)
 	attempts(float64(s.Warned), jobs.StateWarning)
@@ -60,6 +62,7 @@ func queueMetrics(t *prom.Table, s jobs.Stats) {
 	room := t.Gauges("room_jobs", "Free workers of the queue in this process.", "queue")
 	backlog := t.Gauges("backlog_jobs", "Ready jobs in the whole cluster, by queue. Above 10,000 it is a lower bound.", "queue")
 	stranded := t.Gauges("unserved_jobs", "Ready jobs that no node can run, because none has a worker for the kind and serves the queue.", "kind", "queue")
+
 	for queue, n := range s.Room { // export the backlog of every local queue, even if it is 0
 		room(float64(n), queue)
 		if _, ok := s.Backlog[queue]; !ok {
@@ -69,6 +72,7 @@ func queueMetrics(t *prom.Table, s jobs.Stats) {
 	for queue, n := range s.Backlog {
 		backlog(float64(n), queue)
 	}
+
 	for queue, kinds := range unserved(&s) {
 		for kind, n := range kinds {
 			stranded(float64(n), kind, queue)
@@ -82,6 +86,7 @@ func kindMetrics(t *prom.Table, s jobs.Stats) {
 	failures := t.Counters("kind_failures_total", "Jobs that failed permanently or were discarded in this process, by kind.", "kind")
 	run := t.Counters("kind_run_seconds_total", "Total duration of the attempts in this process, by kind.", "kind")
 	delay := t.Counters("kind_start_delay_seconds_total", "Total time that jobs were due before this process started them, by kind.", "kind")
+
 	byKind := map[string]float64{}
 	for _, r := range s.Running {
 		byKind[r.Kind]++
@@ -99,6 +104,7 @@ func scheduleMetrics(t *prom.Table, s jobs.Stats) {
 	next := t.Gauges("schedule_next_timestamp_seconds", "Unix time of the schedule's next slot, or 0 if there is none. An old value means that no node schedules.", "schedule")
 	last := t.Gauges("schedule_last_timestamp_seconds", "The newest slot that was inserted, in seconds since the epoch; 0 for none.", "schedule")
 	paused := t.Gauges("schedule_paused", "1 while the schedule is paused.", "schedule")
+
 	for _, r := range s.Schedules {
 		next(prom.Time(r.Next), r.Name)
 		last(prom.Time(r.Last), r.Name)
@@ -112,6 +118,7 @@ func unserved(s *jobs.Stats) map[string]map[string]int64 {
 	if s.UnservedKinds != nil {
 		return s.UnservedKinds
 	}
+
 	all := map[string]map[string]int64{}
 	for key, n := range s.Unserved {
 		i := strings.LastIndexByte(key, '/')

@@ -30,6 +30,7 @@ func New(t testing.TB, db jobs.DB, start time.Time, cfg *jobs.Config) *Sim {
 	if cfg != nil {
 		c = *cfg
 	}
+
 	s := &Sim{Clock: NewClock(start), t: t}
 	c.DB = DB(db, s.Clock)
 	c.Leader = nil
@@ -37,6 +38,7 @@ func New(t testing.TB, db jobs.DB, start time.Time, cfg *jobs.Config) *Sim {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	var err error
 	s.Runner, err = jobs.New(c)
 	require.NoError(t, err)
@@ -79,6 +81,7 @@ func (s *Sim) Advance(d time.Duration) (ran []jobs.Info) {
 		if next.IsZero() || next.After(end) {
 			break
 		}
+
 		if next.After(s.Clock.Now()) {
 			s.Clock.Set(next)
 		} else { // the work is due but cannot proceed, such as a schedule that does not parse
@@ -88,6 +91,7 @@ func (s *Sim) Advance(d time.Duration) (ran []jobs.Info) {
 			}
 		}
 	}
+
 	s.Clock.Set(end)
 	return append(ran, s.Tick()...)
 }

@@ -21,17 +21,21 @@ func enqueueAll(t *testing.T, f *fixture) {
 			all[i].Options.OrderKey, all[i].Options.RunAt = fmt.Sprint(i%2), start.Add(time.Hour)
 		}
 	}
+
 	ids, err := s.Runner.EnqueueAll(ctx, all)
 	require.NoError(t, err)
+
 	tx, err := f.handle().BeginTx(ctx, nil)
 	require.NoError(t, err)
 	more, err := s.Runner.EnqueueAllTx(ctx, tx, all[:3])
 	require.NoError(t, errors.Join(err, tx.Commit()))
+
 	stored := s.Jobs(jobs.Filter{})
 	require.Equal(t, append(ids, more...), idsOf(stored))
 	for i, job := range stored {
 		require.Equal(t, []any{fmt.Sprintf(`{"V":%d}`, i%600), max(i%600-549, 0)}, []any{job.Args, job.Priority})
 	}
+
 	all[599].Options.Batch = ids[0]
 	ids, err = s.Runner.EnqueueAll(ctx, all[590:])
 	require.ErrorIs(t, err, jobs.ErrNotFound)
@@ -67,6 +71,7 @@ func batch(t *testing.T, f *fixture) {
 		}
 		return work(ctx, job)
 	}, &jobs.WorkerOptions{MaxAttempts: 1}))
+
 	id := f.openBatch(s, nil)
 	in := &jobs.EnqueueOptions{Batch: id}
 	_, err := s.Runner.EnqueueMany(ctx, []jobs.Args{task{}, task{Do: "warn"}, task{Do: "fail"}, task{Do: "discard"}}, in)
@@ -82,12 +87,14 @@ func batch(t *testing.T, f *fixture) {
 	require.NoError(t, errors.Join(s.Runner.CloseBatch(ctx, id), s.Runner.CloseBatch(ctx, id)))
 	require.Len(t, s.Tick(), 1)
 	require.Len(t, s.Jobs(jobs.Filter{Batch: id}), 8)
+
 	require.NoError(t, s.Runner.Cancel(ctx, cancelled))
 	f.remove(s, deleted)
 	require.Empty(t, s.Advance(30*time.Minute))
 	require.Equal(t, jobs.BatchInfo{Total: 8, Unfinished: 1, Succeeded: 3, Failed: 2, Cancelled: 2}, f.progress(s, id))
 	require.Len(t, s.Advance(30*time.Minute), 2)
 	require.Equal(t, []jobs.BatchInfo{{Total: 8, Succeeded: 4, Failed: 2, Cancelled: 2}}, seen)
+
 	_, err = s.Runner.Enqueue(ctx, task{}, in)
 	require.ErrorIs(t, err, jobs.ErrBatchFinished)
 }
@@ -98,11 +105,13 @@ func batchControl(t *testing.T, f *fixture) {
 	inner := f.openBatch(s, &jobs.EnqueueOptions{Batch: outer, Priority: -1})
 	early := f.enqueue(s, task{}, &jobs.EnqueueOptions{Batch: inner})
 	late := f.enqueue(s, task{}, &jobs.EnqueueOptions{Batch: inner, RunAt: start.Add(time.Hour)})
+
 	require.NoError(t, errors.Join(s.Runner.CloseBatch(ctx, outer), s.Runner.CloseBatch(ctx, inner)))
 	require.Equal(t, []int64{early}, idsOf(s.Tick()))
 	f.retry(s, early, inner)
 	require.NoError(t, s.Runner.Cancel(ctx, late))
 	require.Equal(t, []int64{early, inner, outer}, idsOf(s.Tick()), "a retried member holds up its batch")
+
 	f.retry(s, late)
 	require.Equal(t, []int64{late}, idsOf(s.Tick()), "the callback runs once")
 	f.retry(s, late, inner)
@@ -114,6 +123,7 @@ func batchControl(t *testing.T, f *fixture) {
 	require.ErrorContains(t, err, "own batch")
 	require.NoError(t, s.Runner.CloseBatch(ctx, empty))
 	require.Equal(t, []int64{empty}, idsOf(s.Tick()))
+
 	require.ErrorIs(t, s.Runner.CloseBatch(ctx, early), jobs.ErrNotFound)
 	_, err = s.Runner.Batch(ctx, early)
 	require.ErrorIs(t, err, jobs.ErrNotFound)

@@ -20,6 +20,7 @@ func bulk(t *testing.T, f *fixture) {
 		require.NoError(t, err)
 		return n
 	}
+
 	require.NoError(t, r.Migrate(ctx))
 	const many = 520 // more than one batch
 	for n, end := range map[int]func(*sql.Tx) error{2: (*sql.Tx).Rollback, many: (*sql.Tx).Commit} {
@@ -28,11 +29,13 @@ func bulk(t *testing.T, f *fixture) {
 		require.Equal(t, n, count(r.EnqueueManyTx(ctx, tx, slices.Repeat([]jobs.Args{other{}}, n), nil)))
 		require.NoError(t, end(tx))
 	}
+
 	for _, all := range []jobs.Filter{{}, {Limit: 1}, {States: []string{}}} {
 		_, err := r.DeleteMany(ctx, all)
 		require.ErrorContains(t, err, "selects every job")
 	}
 	require.Zero(t, count(r.DeleteMany(ctx, jobs.Filter{IDs: []int64{}})))
+
 	others := jobs.Filter{Kind: "other"}
 	bystander := f.enqueue(s, task{}, nil)
 	require.Equal(t, many, count(r.CancelMany(ctx, others)))
@@ -83,6 +86,7 @@ func waitForJob(t *testing.T, f *fixture) {
 		ended, err = client.Wait(t.Context(), job.ID)
 		done <- err
 	}()
+
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	_, err = client.Wait(short, job.ID)

@@ -26,6 +26,7 @@ func (f *fixture) beside(cfg *jobs.Config, enqueue func(s *Sim)) (first, second 
 		}
 		return nil
 	}, nil))
+
 	enqueue(s)
 	return s.Tick(), second
 }
@@ -47,6 +48,7 @@ func limitKey(t *testing.T, f *fixture) {
 		require.Equal(t, jobs.StatePending, i.State)
 		require.Equal(t, "a", i.LimitKey)
 	})
+
 	// While number 1 runs, the other node runs the jobs that the limits allow, in turn: 3; 4 and 5,
 	// then 6; and 7.
 	var got []string
@@ -66,6 +68,7 @@ func limitKey(t *testing.T, f *fixture) {
 	require.NoError(t, s.Runner.Cancel(t.Context(), cancelled))
 	require.Equal(t, []string{jobs.StateRetryable, jobs.StateSucceeded}, statesOf(s.Tick()))
 	require.Equal(t, []string{jobs.StateFailed}, statesOf(s.Advance(time.Minute)))
+
 	require.NoError(t, s.Runner.Retry(t.Context(), failing))
 	require.NoError(t, s.Runner.Retry(t.Context(), cancelled))
 	require.ElementsMatch(t, []string{jobs.StateRetryable, jobs.StateSucceeded}, statesOf(s.Tick()))
@@ -74,6 +77,7 @@ func limitKey(t *testing.T, f *fixture) {
 	require.NoError(t, s.Runner.Schedule("hourly", jobs.Every(time.Hour), other{}, &jobs.ScheduleOptions{LimitKey: "h", Overlap: jobs.OverlapAllow}))
 	s.Advance(time.Hour) // the slot waits, because no node has a worker
 	require.NoError(t, s.Runner.RunNow(t.Context(), "hourly"))
+
 	ran := 0
 	w := f.newSim(s.Clock.Now(), nil)
 	require.NoError(t, jobs.AddWorker(w.Runner, func(ctx context.Context, job *jobs.Job[other]) error {
@@ -92,6 +96,7 @@ func clusterLimits(t *testing.T, f *fixture) {
 	})
 	require.Empty(t, second, "one is running")
 	require.Len(t, first, 3)
+
 	first, second = f.beside(&jobs.Config{ClusterLimits: map[string]int{"default": 2}}, func(s *Sim) {
 		for n := range 3 {
 			f.enqueue(s, task{N: n}, nil)
@@ -110,14 +115,17 @@ func cancel(t *testing.T, f *fixture) {
 		}
 		return errors.New("stopped half way")
 	}, nil))
+
 	i := a.Do(task{Do: "fail"}, nil)
 	require.Equal(t, jobs.StateCancelled, i.State, "nothing is tried again")
 	require.Contains(t, i.Error, "half way")
 	require.Equal(t, jobs.StateSucceeded, a.Do(task{}, nil).State, "it came too late")
+
 	id := f.enqueue(a, task{}, &jobs.EnqueueOptions{RunAt: start.Add(time.Hour)})
 	require.NoError(t, b.Runner.Cancel(t.Context(), id))
 	require.NoError(t, b.Runner.Cancel(t.Context(), id), "again is no error")
 	require.Empty(t, a.Advance(time.Hour))
+
 	require.NoError(t, b.Runner.Cancel(t.Context(), i.ID))
 	require.ErrorIs(t, b.Runner.Cancel(t.Context(), 1<<40), jobs.ErrNotFound)
 	_, err := b.Runner.Get(t.Context(), 1<<40)
@@ -133,6 +141,7 @@ func retry(t *testing.T, f *fixture) {
 		if len(ran) > 0 {
 			was = ran[len(ran)-1].State
 		}
+
 		require.NoError(t, s.Runner.Retry(t.Context(), i.ID), do)
 		ran = s.Tick()
 		require.Len(t, ran, 1)
@@ -142,6 +151,7 @@ func retry(t *testing.T, f *fixture) {
 		}
 		require.Equal(t, was, ran[len(ran)-1].State)
 	}
+
 	require.ErrorIs(t, s.Runner.Retry(t.Context(), 1<<40), jobs.ErrNotFound)
 }
 
@@ -152,6 +162,7 @@ func list(t *testing.T, f *fixture) {
 	failed := s.Do(task{Do: "fail"}, &jobs.EnqueueOptions{Queue: "b", UniqueKey: "u", LimitKey: "l"})
 	ok := s.Do(task{}, nil)
 	f.enqueue(s, other{}, nil)
+
 	for n, c := range []struct {
 		f    jobs.Filter
 		want int
@@ -162,15 +173,18 @@ func list(t *testing.T, f *fixture) {
 	} {
 		require.Len(t, s.Jobs(c.f), c.want, n)
 	}
+
 	for _, err := range s.Runner.List(t.Context(), jobs.Filter{States: []string{"success"}}) {
 		require.ErrorContains(t, err, `"success"`)
 	}
+
 	many := make([]jobs.Args, 450)
 	for n := range many {
 		many[n] = other{V: n}
 	}
 	_, err := s.Runner.EnqueueMany(t.Context(), many, nil)
 	require.NoError(t, err)
+
 	last := int64(1 << 60)
 	n := 0
 	for i, err := range s.Runner.List(t.Context(), jobs.Filter{}) {
@@ -193,6 +207,7 @@ func prune(t *testing.T, f *fixture) {
 		s.Do(task{Do: do}, nil)
 	}
 	waiting := f.enqueue(s, other{}, nil)
+
 	many := make([]jobs.Args, 1100)
 	for n := range many {
 		many[n] = task{N: n}
@@ -200,6 +215,7 @@ func prune(t *testing.T, f *fixture) {
 	if _, err := s.Runner.EnqueueMany(t.Context(), many[:100], nil); err != nil {
 		require.NoError(t, err)
 	}
+
 	s.Tick()
 	s.Advance(24*time.Hour - time.Second)
 	require.Len(t, s.Jobs(jobs.Filter{}), 5+100+24)
@@ -207,6 +223,7 @@ func prune(t *testing.T, f *fixture) {
 	left := s.Jobs(jobs.Filter{})
 	require.Len(t, left, 1+24, "what has not finished stays, and what is younger")
 	require.Equal(t, waiting, left[0].ID)
+
 	// The clock is set back over a slot whose row is gone: it does not come back.
 	s.Clock.Set(start)
 	require.Empty(t, s.Advance(20*time.Hour))
@@ -219,12 +236,14 @@ func badInput(t *testing.T, f *fixture) {
 	for _, part := range []string{`Config.Queues is "two words"`, `Config.Queues is 0 for "two words"`, `Config.ClusterLimits is ""`, `Config.ClusterLimits is 0 for ""`, "Config.Poll is 1ns", "Config.Keep is 1ns"} {
 		require.ErrorContains(t, err, part, "all faults at once")
 	}
+
 	for part, o := range map[string]*jobs.EnqueueOptions{
 		"Queue": {Queue: "a b"}, "Priority": {Priority: 1e6 + 1}, "UniqueKey": {UniqueKey: "\x00"}, "LimitKey": {LimitKey: string(make([]byte, 200))}, "LimitMax is 2 without": {LimitMax: 2}, "LimitMax is -1": {LimitKey: "x", LimitMax: -1}, "MaxAttempts": {MaxAttempts: -1},
 	} {
 		_, err := s.Runner.Enqueue(t.Context(), task{}, o)
 		require.ErrorContains(t, err, part)
 	}
+
 	_, err = s.Runner.Enqueue(t.Context(), other{V: make([]byte, 1<<20)}, nil)
 	require.ErrorContains(t, err, "use at most 1048576")
 	_, err = s.Runner.Enqueue(t.Context(), other{V: make(chan int)}, nil)
@@ -233,14 +252,17 @@ func badInput(t *testing.T, f *fixture) {
 	require.ErrorContains(t, err, "nil")
 	_, err = s.Runner.Enqueue(t.Context(), odd{}, nil)
 	require.ErrorContains(t, err, `kind "no good"`)
+
 	err = s.Runner.Schedule("x", jobs.Cron("0 25 * * *"), task{}, &jobs.ScheduleOptions{TimeZone: "Europe/Atlantis"})
 	require.ErrorContains(t, err, `hour "25"`, "the field is named")
 	require.ErrorContains(t, err, "Atlantis")
 	require.NoError(t, s.Runner.Schedule("x", jobs.Daily("03:00"), task{}, nil))
 	require.ErrorContains(t, s.Runner.Schedule("x", jobs.Daily("03:00"), task{}, nil), "registered already")
+
 	require.ErrorContains(t, jobs.AddWorker(s.Runner, work, nil), "has a worker already")
 	require.ErrorContains(t, jobs.AddWorker(s.Runner, func(context.Context, *jobs.Job[odd]) error { return nil }, nil), `kind "no good"`)
 	require.Error(t, jobs.AddWorker[other](s.Runner, nil, nil))
+
 	for name, do := range s.Runner.Actions() {
 		require.Error(t, do(t.Context(), "no such name"), name)
 	}
@@ -255,6 +277,7 @@ func badInput(t *testing.T, f *fixture) {
 	st := watch.Runner.Stats()
 	require.Equal(t, map[string]int64{"other/default": 1}, st.Unserved)
 	require.Equal(t, fmt.Sprint(map[string]bool{"orphan": true, "x": false}), fmt.Sprint(map[string]bool{st.Schedules[0].Name: st.Schedules[0].NoWorker, st.Schedules[1].Name: st.Schedules[1].NoWorker}))
+
 	var w interface {
 		Warning() bool
 		Remedy() string

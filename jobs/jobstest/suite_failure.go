@@ -25,6 +25,7 @@ func onFailure(t *testing.T, f *fixture) {
 		return nil
 	}})
 	hooked.Tick()
+
 	s := f.sim(nil, &jobs.WorkerOptions{MaxAttempts: 2}) // it has the worker, but no hook
 	failed := f.enqueue(s, task{Do: "fail"}, nil)
 	discarded := f.enqueue(s, task{Do: "discard"}, nil)
@@ -32,6 +33,7 @@ func onFailure(t *testing.T, f *fixture) {
 	grandchild := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(child)})
 	f.enqueue(s, task{Do: "warn"}, nil)
 	require.NoError(t, s.Runner.Cancel(ctx, f.enqueue(s, task{}, nil)))
+
 	crashed := f.enqueue(s, other{}, &jobs.EnqueueOptions{MaxAttempts: 1})
 	_, err := f.handle().ExecContext(ctx, fmt.Sprintf( // imitates a claim by a process that has died
 		`UPDATE nines_jobs SET state=2, attempt=1, owner='gone' WHERE id=%d`, crashed))
@@ -58,12 +60,14 @@ func verdicts(t *testing.T, f *fixture) {
 			return err
 		},
 	}})
+
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		if job.Args.Do == "snooze" {
 			return errors.Join(jobs.Snooze(time.Hour))
 		}
 		return work(ctx, job)
 	}, nil))
+
 	for _, do := range []string{"", "snooze", "discard", "warn", "fail"} {
 		s.Do(task{Do: do}, nil)
 	}

@@ -36,6 +36,7 @@ func exactKeys(t *testing.T, f *fixture) {
 		require.NoError(t, err)
 		defer tx.Rollback()
 		require.NoError(t, tx.QueryRow(`SELECT count(*) FROM nines_jobs`).Scan(new(int)))
+
 		opts := &jobs.EnqueueOptions{UniqueKey: "late"}
 		id := f.enqueue(s, other{}, opts)
 		again, err := s.Runner.EnqueueTx(t.Context(), tx, other{}, opts)
@@ -48,6 +49,7 @@ func uniquePeriod(t *testing.T, f *fixture) {
 	s := f.sim(&jobs.Config{Keep: time.Minute}, nil)
 	opts := jobs.EnqueueOptions{UniqueKey: "digest", UniquePeriod: time.Hour}
 	s.Tick()
+
 	var ids [4]int64
 	var errs [4]error
 	var wg sync.WaitGroup
@@ -55,10 +57,12 @@ func uniquePeriod(t *testing.T, f *fixture) {
 		wg.Go(func() { ids[i], errs[i] = s.Runner.Enqueue(t.Context(), task{}, &opts) })
 	}
 	wg.Wait()
+
 	for i, err := range errs {
 		require.True(t, err == nil || errors.Is(err, jobs.ErrDuplicate), err)
 		require.Equal(t, ids[0], ids[i])
 	}
+
 	require.Len(t, s.Advance(29*time.Minute), 1)
 	require.Empty(t, s.Jobs(jobs.Filter{}), "the job is pruned")
 	id, err := s.Runner.Enqueue(t.Context(), task{}, &opts)
@@ -68,6 +72,7 @@ func uniquePeriod(t *testing.T, f *fixture) {
 	f.enqueue(s, other{}, &opts)
 	s.Clock.Add(time.Minute)
 	f.enqueue(s, other{}, &opts) // although the one of the last period is still pending
+
 	opts.RunAt = start.Add(2 * time.Hour)
 	tx, err := f.handle().BeginTx(t.Context(), nil)
 	require.NoError(t, err)
@@ -79,6 +84,7 @@ func uniquePeriod(t *testing.T, f *fixture) {
 	s.Advance(2 * time.Hour)
 	opts.RunAt = start
 	f.enqueue(s, task{}, &opts) // the first period has been pruned
+
 	_, err = s.Runner.Enqueue(t.Context(), task{}, &jobs.EnqueueOptions{UniquePeriod: time.Hour})
 	require.ErrorContains(t, err, "without UniqueKey")
 }

@@ -26,6 +26,7 @@ func middleware(t *testing.T, f *fixture) {
 		}
 		return insert(ctx)
 	}
+
 	wrap := func(name string) jobs.WorkerMiddleware {
 		return func(ctx context.Context, job jobs.AttemptInfo, work next) error {
 			outer, _ := ctx.Value(key{}).(string)
@@ -35,6 +36,7 @@ func middleware(t *testing.T, f *fixture) {
 			return nil
 		}
 	}
+
 	s := f.sim(&jobs.Config{
 		EnqueueMiddleware: []jobs.EnqueueMiddleware{tag},
 		WorkerMiddleware:  []jobs.WorkerMiddleware{wrap("a"), wrap("b")},
@@ -52,6 +54,7 @@ func middleware(t *testing.T, f *fixture) {
 	opts := user(text)
 	require.Equal(t, map[string]string{"user": text, "n": "0"}, s.Do(other{}, opts).Metadata)
 	require.Equal(t, user(text), opts, "the caller's options are unchanged")
+
 	_, err := s.Runner.EnqueueMany(t.Context(), []jobs.Args{other{}, other{}}, nil)
 	require.NoError(t, err)
 	s.Tick()

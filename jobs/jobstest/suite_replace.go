@@ -24,13 +24,16 @@ func uniqueWhileWaiting(t *testing.T, f *fixture) {
 		}
 		return nil
 	}, nil))
+
 	first := f.enqueue(s, task{N: 1}, opts)
 	id, err := s.Runner.Enqueue(t.Context(), task{}, opts)
 	require.ErrorIs(t, err, jobs.ErrDuplicate)
 	require.Equal(t, first, id)
+
 	ran := s.Tick()
 	require.Equal(t, []int64{first, second}, idsOf(ran))
 	require.JSONEq(t, `{"Do":"","N":2}`, ran[1].Args)
+
 	for _, bad := range []jobs.EnqueueOptions{
 		{Replace: true}, {UniqueKey: "k", UniqueWhileWaiting: true, UniquePeriod: time.Hour},
 		{UniqueKey: "k", Debounce: -1}, {UniqueKey: "k", Debounce: 1, RunAt: start},
@@ -50,10 +53,12 @@ func debounce(t *testing.T, f *fixture) {
 		require.Empty(t, s.Advance(50*time.Second))
 		require.Equal(t, id, f.enqueue(s, task{N: 2}, &opts))
 		require.Empty(t, s.Advance(50*time.Second))
+
 		tx, err := f.handle().BeginTx(ctx, nil)
 		require.NoError(t, err)
 		_, err = s.Runner.EnqueueTx(ctx, tx, task{N: 3}, &opts)
 		require.NoError(t, errors.Join(err, tx.Commit()))
+
 		due := s.Clock.Now().Add(time.Minute)
 		ran := s.Advance(time.Hour)
 		require.Equal(t, []int64{id}, idsOf(ran))

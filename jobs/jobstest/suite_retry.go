@@ -36,10 +36,12 @@ func dependenciesAfterCleanup(t *testing.T, f *fixture) {
 	never := f.enqueue(s, task{}, &jobs.EnqueueOptions{RunAt: start.Add(48 * time.Hour)})
 	join := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(pruned, deleted, broken)})
 	doomed := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(never, broken)})
+
 	s.Advance(40 * time.Minute)
 	unseen := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(pruned)})
 	require.NoError(t, errors.Join(s.Runner.Cancel(ctx, unseen), s.Runner.Cancel(ctx, broken)))
 	require.Equal(t, []int64{deleted}, idsOf(s.Advance(30*time.Minute)), "it ends after the job was cancelled")
+
 	f.remove(s, deleted, never)
 	require.Empty(t, s.Jobs(jobs.Filter{IDs: []int64{pruned}}))
 
@@ -55,6 +57,7 @@ func retryKeepsDependencies(t *testing.T, f *fixture) {
 	third := f.enqueue(s, task{Do: "discard"}, &jobs.EnqueueOptions{After: jobs.After(second), Priority: -2, OrderKey: "k"})
 	all := []int64{first, second, third}
 	require.Equal(t, all, idsOf(s.Tick()))
+
 	_, err := s.Runner.RetryMany(ctx, jobs.Filter{IDs: all})
 	require.NoError(t, err)
 	require.Equal(t, all, idsOf(s.Tick()))
@@ -62,6 +65,7 @@ func retryKeepsDependencies(t *testing.T, f *fixture) {
 	f.remove(s, first)
 	f.retry(s, second)
 	require.Equal(t, []int64{second}, idsOf(s.Tick()), "its dependency had succeeded")
+
 	f.retry(s, second)
 	require.NoError(t, s.Runner.Cancel(ctx, second))
 	f.remove(s, second)
@@ -81,9 +85,11 @@ func retryKeepsOverlap(t *testing.T, f *fixture) {
 		}
 		return nil
 	}, nil))
+
 	f.schedule(s, "billing", jobs.Every(time.Hour), &jobs.ScheduleOptions{Overlap: jobs.OverlapQueue})
 	ids := idsOf(s.Advance(3 * time.Hour))
 	require.Len(t, ids, 3)
+
 	broken = false
 	f.retry(s, ids[2])
 	require.Equal(t, ids[2:], idsOf(s.Tick()))
@@ -96,8 +102,10 @@ func pausedQueueHoldsNoPlace(t *testing.T, f *fixture) {
 	bulk := &jobs.EnqueueOptions{Queue: "bulk", LimitKey: "k", Priority: -1}
 	admitted := f.enqueue(s, task{}, bulk)
 	urgent := f.enqueue(s, task{}, &jobs.EnqueueOptions{LimitKey: "k"})
+
 	require.NoError(t, s.Runner.PauseQueue(ctx, "bulk", true))
 	require.Equal(t, []int64{urgent}, idsOf(s.Tick()))
+
 	_, err := s.Runner.EnqueueMany(ctx, slices.Repeat([]jobs.Args{task{}}, 10), bulk)
 	require.NoError(t, err)
 	require.Equal(t, jobs.StateSucceeded, s.Do(task{}, &jobs.EnqueueOptions{LimitKey: "k"}).State)
@@ -119,9 +127,11 @@ func pauseAll(t *testing.T, f *fixture) {
 		f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: queue})
 		f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: queue, Tenant: "a", LimitKey: "k"})
 	}
+
 	require.Empty(t, s.Tick())
 	require.True(t, s.Runner.Stats().Queues["*"].Paused)
 	require.ErrorContains(t, admin.PauseQueue(ctx, "new", false), `resume "*"`)
+
 	require.NoError(t, admin.PauseQueue(ctx, "*", false))
 	require.Len(t, s.Tick(), 6)
 	require.Empty(t, s.Runner.Stats().Queues)

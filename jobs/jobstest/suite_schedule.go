@@ -21,6 +21,7 @@ func catchUp(t *testing.T, f *fixture) {
 	f.schedule(s, "half", hourly, &jobs.ScheduleOptions{CatchUp: jobs.Skip, StartDeadline: 30 * time.Minute})
 	f.schedule(s, "all", hourly, &jobs.ScheduleOptions{CatchUp: jobs.All(2), Overlap: jobs.OverlapQueue})
 	f.schedule(s, "few", hourly, &jobs.ScheduleOptions{CatchUp: jobs.All(9), Overlap: jobs.OverlapAllow})
+
 	require.Empty(t, s.Tick(), "the first slot is yet to come")
 	s.Clock.Set(start.Add(3*time.Hour + 40*time.Minute)) // 14:10, and no scheduler has run meanwhile
 	s.Tick()
@@ -34,6 +35,7 @@ func catchUp(t *testing.T, f *fixture) {
 		require.Equal(t, want[0], f.slots(s, name, jobs.StateSucceeded), name)
 		require.Equal(t, want[1], f.slots(s, name, jobs.StateSkipped), name)
 	}
+
 	require.Len(t, s.Advance(time.Hour), 5, "then each at its time")
 	require.Equal(t, "missed", s.Jobs(jobs.Filter{Schedule: "skip"})[0].Error)
 
@@ -50,6 +52,7 @@ func overlap(t *testing.T, f *fixture) {
 	for name, o := range map[string]jobs.Overlap{"skip": jobs.OverlapSkip, "allow": jobs.OverlapAllow, "queue": jobs.OverlapQueue, "replace": jobs.OverlapReplace} {
 		f.schedule(s, name, jobs.Every(time.Hour), &jobs.ScheduleOptions{Overlap: o})
 	}
+
 	s.Advance(150 * time.Minute) // 13:00, and no job has been run
 	for name, want := range map[string]map[string][]string{
 		"skip":    {jobs.StatePending: {"11:00"}, jobs.StateSkipped: {"12:00", "13:00"}},
@@ -61,6 +64,7 @@ func overlap(t *testing.T, f *fixture) {
 			require.Equal(t, want[state], f.slots(s, name, state), "%s: %s", name, state)
 		}
 	}
+
 	// With OverlapQueue, each job runs when the previous one has ended, including its retries.
 	w := f.newSim(s.Clock.Now(), &jobs.Config{NoScheduler: true})
 	live := 0
@@ -79,6 +83,7 @@ func overlap(t *testing.T, f *fixture) {
 		}
 		return nil
 	}, nil))
+
 	w.Advance(time.Minute)
 	require.Equal(t, []string{"11:00 1", "11:00 2", "12:00 1", "12:00 2", "13:00 1", "13:00 2"}, queue)
 }
@@ -89,6 +94,7 @@ func jitterAndDeadline(t *testing.T, f *fixture) {
 		f.schedule(s, fmt.Sprint("jitter", n), jobs.Every(time.Hour), &jobs.ScheduleOptions{Jitter: 10 * time.Minute, Overlap: jobs.OverlapAllow})
 	}
 	f.schedule(s, "deadline", jobs.Every(time.Hour), &jobs.ScheduleOptions{StartDeadline: 5 * time.Minute, Overlap: jobs.OverlapAllow, Priority: 5, MaxAttempts: 3, Queue: "default"})
+
 	s.Advance(30 * time.Minute)
 	eleven := start.Add(30 * time.Minute)
 	at := map[time.Time]bool{}
@@ -100,9 +106,11 @@ func jitterAndDeadline(t *testing.T, f *fixture) {
 		at[i.RunAt] = true
 	}
 	require.Greater(t, len(at), 1)
+
 	i := s.Jobs(jobs.Filter{Schedule: "deadline"})[0]
 	require.Equal(t, 5, i.Priority)
 	require.Equal(t, 3, i.MaxAttempts)
+
 	w := f.sim(&jobs.Config{NoScheduler: true}, nil)
 	w.Clock.Set(eleven.Add(5*time.Minute + 1e6))
 	w.Advance(5 * time.Minute)
@@ -110,6 +118,7 @@ func jitterAndDeadline(t *testing.T, f *fixture) {
 	require.NoError(t, err)
 	require.Equal(t, jobs.StateSkipped, i.State)
 	require.Contains(t, i.Error, "StartDeadline")
+
 	s.Clock.Add(66 * time.Minute) // 12:06
 	s.Tick()
 	require.Equal(t, []string{"11:00", "12:00"}, f.slots(s, "deadline", jobs.StateSkipped))
@@ -136,14 +145,18 @@ func enabled(t *testing.T, f *fixture) {
 		}
 		return on && ctx.Err() == nil
 	}})
+
 	i := s.Advance(time.Hour)[0]
 	require.Equal(t, jobs.StateSkipped, i.State)
 	require.Contains(t, i.Error, "not enabled")
+
 	require.NoError(t, s.Runner.RunNow(t.Context(), "hourly"))
 	require.Equal(t, jobs.StateSucceeded, s.Tick()[0].State, "who presses the button is not asked")
 	require.Equal(t, 1, asked)
+
 	on = true
 	require.Equal(t, jobs.StateSucceeded, s.Advance(time.Hour)[0].State)
+
 	boom = true
 	tries := s.Advance(time.Hour)
 	i = tries[len(tries)-1]
@@ -162,6 +175,7 @@ func pauseAndRunNow(t *testing.T, f *fixture) {
 	require.NoError(t, s.Runner.PauseSchedule(t.Context(), "hourly", true))
 	require.NoError(t, s.Runner.PauseSchedule(t.Context(), "hourly", true))
 	require.Empty(t, s.Advance(3*time.Hour))
+
 	require.NoError(t, s.Runner.RunNow(t.Context(), "hourly"))
 	ran := s.Tick()
 	require.Len(t, ran, 1)
@@ -176,6 +190,7 @@ func pauseAndRunNow(t *testing.T, f *fixture) {
 	ran = again.Advance(time.Hour)
 	require.Len(t, ran, 1, "the pause is not caught up")
 	require.Equal(t, "15:00", ran[0].Slot.Format("15:04"))
+
 	require.ErrorIs(t, s.Runner.PauseSchedule(t.Context(), "nobody", true), jobs.ErrNotFound)
 	require.ErrorIs(t, s.Runner.RunNow(t.Context(), "nobody"), jobs.ErrNotFound)
 }
@@ -184,16 +199,19 @@ func unschedule(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	f.schedule(s, "hourly", jobs.Every(time.Hour), &jobs.ScheduleOptions{Jitter: time.Minute})
 	require.ErrorIs(t, s.Runner.Unschedule(t.Context(), "nobody"), jobs.ErrNotFound)
+
 	s.Advance(time.Hour) // 11:30: 11:00 has run
 	s.Clock.Set(start.Add(90 * time.Minute))
 	idle := f.newSim(s.Clock.Now(), &jobs.Config{NoWorkers: true})
 	idle.Tick()
 	require.Len(t, s.Jobs(jobs.Filter{States: []string{jobs.StatePending}}), 1)
+
 	require.NoError(t, s.Runner.Unschedule(t.Context(), "hourly"))
 	require.Equal(t, []string{"11:00"}, f.slots(s, "hourly", jobs.StateSucceeded))
 	require.Equal(t, []string{"12:00"}, f.slots(s, "hourly", jobs.StateCancelled))
 	require.Empty(t, s.Advance(3*time.Hour))
 	require.Len(t, s.Jobs(jobs.Filter{}), 2)
+
 	require.ErrorIs(t, s.Runner.Unschedule(t.Context(), "hourly"), jobs.ErrNotFound)
 	f.schedule(s, "hourly", jobs.Every(2*time.Hour), nil)
 	require.Len(t, s.Advance(2*time.Hour), 1, "the name is free again")
@@ -207,12 +225,14 @@ func changedRule(t *testing.T, f *fixture) {
 		s.Tick()
 		return s
 	}
+
 	register(0, jobs.Daily("12:00"), nil)
 	s := register(time.Minute, jobs.Daily("11:00"), &jobs.ScheduleOptions{Priority: 7})
 	i := s.Advance(30 * time.Minute)
 	require.Len(t, i, 1, "the new rule, from now on")
 	require.Equal(t, 7, i[0].Priority)
 	register(time.Hour, jobs.Daily("11:00"), &jobs.ScheduleOptions{Priority: 7})
+
 	// A slot that is due stays due when a new version starts with another rule.
 	s = register(25*time.Hour, jobs.Daily("23:00"), nil)
 	require.Equal(t, []string{"11:00", "11:00"}, f.slots(s, "x", jobs.StateSucceeded))
@@ -226,6 +246,7 @@ func slotsAreUnique(t *testing.T, f *fixture) {
 		schedules = 20
 		slots = 100
 	}
+
 	var sims []*Sim
 	for range 4 {
 		s := f.newSim(start, &jobs.Config{NoWorkers: true})
@@ -235,6 +256,7 @@ func slotsAreUnique(t *testing.T, f *fixture) {
 		sims = append(sims, s)
 		s.Tick()
 	}
+
 	var wg sync.WaitGroup
 	for _, s := range sims {
 		s.Clock.Add(time.Duration(slots) * time.Second)
@@ -247,6 +269,7 @@ func slotsAreUnique(t *testing.T, f *fixture) {
 		})
 	}
 	wg.Wait()
+
 	seen := map[string]bool{}
 	n := 0
 	for _, i := range sims[0].Jobs(jobs.Filter{}) {
@@ -264,6 +287,7 @@ func scheduleUpdates(t *testing.T, f *fixture) {
 	f.schedule(a, "s", jobs.Daily("03:00"), nil)
 	a.Tick()
 	require.ErrorContains(t, a.Runner.Schedule("s", jobs.Daily("04:00"), task{}, nil), "registered already")
+
 	require.NoError(t, b.Runner.Unschedule(ctx, "s"))
 	f.schedule(a, "s", jobs.Daily("11:00"), nil)
 	require.Len(t, a.Advance(45*time.Minute), 1)

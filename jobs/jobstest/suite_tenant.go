@@ -23,10 +23,12 @@ func tenantTurns(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	_, err := s.Runner.EnqueueMany(t.Context(), slices.Repeat([]jobs.Args{other{}}, 40), &jobs.EnqueueOptions{Tenant: "a"})
 	require.NoError(t, err)
+
 	tenants := []string{"", "b", "b ", "B", "\tü'{now}?", strings.Repeat("é", 64)}
 	for i, tenant := range tenants {
 		f.enqueueN(s, 2, jobs.EnqueueOptions{Tenant: tenant, Priority: i})
 	}
+
 	var order []string
 	for _, job := range s.Tick() {
 		require.Equal(t, "default", job.Queue)
@@ -66,15 +68,18 @@ func tenantRate(t *testing.T, f *fixture) {
 	require.NoError(t, errors.Join(
 		s.Runner.SetTenantRateLimit(ctx, "*", jobs.RateLimit{Max: 1, Interval: time.Minute}),
 		s.Runner.SetTenantRateLimit(ctx, "big ", jobs.RateLimit{Max: 3, Interval: time.Minute})))
+
 	for _, tenant := range []string{"", "big ", "big", "small"} {
 		f.enqueueN(s, 2, jobs.EnqueueOptions{Tenant: tenant})
 		f.enqueueN(s, 2, jobs.EnqueueOptions{Tenant: tenant, Queue: "b"})
 	}
+
 	minutes := map[string]string{}
 	for _, job := range s.Advance(150 * time.Second) {
 		minutes[job.Tenant] += fmt.Sprint(job.Started.Sub(start).Minutes())
 	}
 	require.Equal(t, map[string]string{"": "0000", "big ": "0001", "big": "012", "small": "012"}, minutes)
+
 	require.NoError(t, s.Runner.SetTenantRateLimit(ctx, "*", jobs.RateLimit{}))
 	require.Len(t, s.Tick(), 2)
 	require.ErrorContains(t, s.Runner.SetTenantRateLimit(ctx, "", jobs.RateLimit{}), "use 1 to")
@@ -85,9 +90,11 @@ func setConcurrency(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	plain := f.enqueue(s, task{}, nil)
 	added := f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: "new"})
+
 	require.NoError(t, errors.Join(s.Runner.SetConcurrency("", 0), s.Runner.SetConcurrency("new", 7)))
 	require.Equal(t, []int64{added}, idsOf(s.Tick()))
 	require.Equal(t, map[string]int64{"new": 7}, s.Runner.Stats().Room)
+
 	require.NoError(t, s.Runner.SetConcurrency("default", 1))
 	require.Equal(t, []int64{plain}, idsOf(s.Tick()))
 	require.ErrorContains(t, s.Runner.SetConcurrency("new", -1), "use 0 to")

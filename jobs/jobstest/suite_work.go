@@ -30,15 +30,19 @@ func states(t *testing.T, f *fixture) {
 		require.Equal(t, start, i.Started)
 		require.Equal(t, start, i.Finished)
 	}
+
 	require.Contains(t, s.Do(task{Do: "warn"}, nil).Error, "half of it")
 	require.Contains(t, s.Do(task{Do: "discard"}, nil).Error, "no such user")
 	require.Contains(t, hasty.Do(task{Do: "time out"}, nil).Error, "timed out after 10ms")
+
 	i := s.Do(task{Do: "progress"}, nil)
 	require.Equal(t, 100, i.Progress)
 	require.Equal(t, "almost half", i.Note)
+
 	i = s.Do(task{N: 7}, nil)
 	require.JSONEq(t, `{"Do":"","N":7}`, i.Args)
 	require.Equal(t, jobs.StatePending, s.Do(other{}, nil).State, "nobody has a worker for it")
+
 	i = s.Do(task{Do: "fail"}, &jobs.EnqueueOptions{MaxAttempts: 2})
 	require.Equal(t, jobs.StateRetryable, i.State)
 	require.True(t, i.RunAt.After(start))
@@ -50,12 +54,14 @@ func states(t *testing.T, f *fixture) {
 		i, err := running.Runner.Get(ctx, job.ID)
 		require.NoError(t, err)
 		require.Equal(t, jobs.StateRunning, i.State)
+
 		require.NoError(t, job.Progress(ctx, 130, strings.Repeat("ü", 600)+"\x00"))
 		require.NoError(t, job.Progress(ctx, 130, strings.Repeat("ü", 600)+"\x00"), "again is no error")
 		i, err = running.Runner.Get(ctx, job.ID)
 		require.NoError(t, err)
 		require.Equal(t, 100, i.Progress)
 		require.Equal(t, strings.Repeat("ü", 500), i.Note)
+
 		require.NoError(t, running.Runner.Cancel(ctx, job.ID))
 		<-ctx.Done()
 		require.ErrorIs(t, context.Cause(ctx), jobs.ErrCancelled)
@@ -70,6 +76,7 @@ func states(t *testing.T, f *fixture) {
 func attempts(t *testing.T, f *fixture) {
 	s := f.sim(nil, &jobs.WorkerOptions{MaxAttempts: 15, Backoff: 10 * time.Second})
 	id := f.enqueue(s, task{Do: "fail"}, nil)
+
 	var last jobs.Info
 	for n := 1; n <= 15; n++ {
 		last = s.Tick()[0]
@@ -82,6 +89,7 @@ func attempts(t *testing.T, f *fixture) {
 		if n == 15 {
 			break
 		}
+
 		require.Equal(t, jobs.StateRetryable, last.State)
 		pause := min(10*time.Second<<(n-1), time.Hour)
 		require.GreaterOrEqual(t, last.RunAt.Sub(s.Clock.Now()), pause/2)
@@ -89,6 +97,7 @@ func attempts(t *testing.T, f *fixture) {
 		require.Empty(t, s.Tick(), "not before its time")
 		s.Clock.Set(last.RunAt)
 	}
+
 	require.Equal(t, jobs.StateFailed, last.State)
 	require.Equal(t, id, last.ID)
 	require.Empty(t, s.Advance(time.Hour))
@@ -115,6 +124,7 @@ func panics(t *testing.T, f *fixture) {
 	require.NoError(t, jobs.AddWorker(gone.Runner, func(context.Context, *jobs.Job[other]) error { return nil }, nil))
 	i = gone.Do(other{V: 1}, nil)
 	require.Equal(t, jobs.StateSucceeded, i.State)
+
 	strict := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(strict.Runner, func(context.Context, *jobs.Job[numbered]) error { return nil }, &jobs.WorkerOptions{MaxAttempts: 2}))
 	f.enqueue(strict, other{V: "text"}, nil)
@@ -139,9 +149,11 @@ func order(t *testing.T, f *fixture) {
 	for n, p := range []int{-3, 0, 0, 2} {
 		want = append(want, f.enqueue(s, task{N: n}, &jobs.EnqueueOptions{Queue: "a", Priority: p}))
 	}
+
 	unserved := f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: "c"})
 	unknown := f.enqueue(s, other{}, &jobs.EnqueueOptions{Queue: "a", Priority: -9})
 	b := f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: "b"})
+
 	var inA []int64
 	for _, i := range s.Tick() {
 		if i.Queue == "a" {
@@ -151,6 +163,7 @@ func order(t *testing.T, f *fixture) {
 		}
 	}
 	require.Equal(t, append(want, late), inA, "by priority, then by age")
+
 	for _, id := range []int64{unserved, unknown} {
 		i, err := s.Runner.Get(t.Context(), id)
 		require.NoError(t, err)
@@ -162,9 +175,11 @@ func runAt(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	id := f.enqueue(s, task{}, &jobs.EnqueueOptions{RunAt: start.Add(time.Hour)})
 	past := f.enqueue(s, task{}, &jobs.EnqueueOptions{RunAt: start.Add(-time.Hour)})
+
 	ran := s.Tick()
 	require.Len(t, ran, 1)
 	require.Equal(t, past, ran[0].ID)
+
 	require.Empty(t, s.Advance(time.Hour-time.Microsecond))
 	ran = s.Advance(time.Microsecond)
 	require.Len(t, ran, 1)
@@ -175,6 +190,7 @@ func runAt(t *testing.T, f *fixture) {
 func uniqueKey(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	opts := &jobs.EnqueueOptions{UniqueKey: "user/ü"}
+
 	var mu sync.Mutex
 	ids := map[int64]int{}
 	var wg sync.WaitGroup
@@ -193,15 +209,18 @@ func uniqueKey(t *testing.T, f *fixture) {
 		})
 	}
 	wg.Wait()
+
 	require.Len(t, ids, 1)
 	var first int64
 	for id, n := range ids {
 		require.Equal(t, 108, n, "one was first, all know its ID")
 		first = id
 	}
+
 	_, err := s.Runner.Enqueue(t.Context(), other{}, opts)
 	require.NoError(t, err, "of another kind")
 	s.Tick()
+
 	second := f.enqueue(s, task{}, &jobs.EnqueueOptions{UniqueKey: "user/ü", RunAt: start.Add(time.Hour)})
 	require.NotEqual(t, first, second)
 	require.ErrorIs(t, s.Runner.Retry(t.Context(), first), jobs.ErrDuplicate)
@@ -234,11 +253,13 @@ func enqueueTx(t *testing.T, f *fixture) {
 	same, err := s.Runner.EnqueueTx(t.Context(), tx, task{}, &jobs.EnqueueOptions{UniqueKey: "x"})
 	require.ErrorIs(t, err, jobs.ErrDuplicate)
 	require.Equal(t, id, same)
+
 	third, err := s.Runner.EnqueueTx(t.Context(), tx, task{}, &jobs.EnqueueOptions{RunAt: start.Add(time.Hour), LimitKey: "k"})
 	require.NoError(t, err, "the transaction goes on")
 	require.NoError(t, tx.Commit())
 	require.Len(t, s.Tick(), 1)
 	require.Equal(t, third, s.Advance(time.Hour)[0].ID)
+
 	conn, err := db.Conn(t.Context())
 	require.NoError(t, err)
 	defer conn.Close()
@@ -252,6 +273,7 @@ func enqueueMany(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	_, err := s.Runner.EnqueueMany(t.Context(), []jobs.Args{task{}, nil}, nil)
 	require.ErrorContains(t, err, "number 1")
+
 	many := make([]jobs.Args, 1201)
 	for i := range many {
 		many[i] = task{Do: `"\\ü{},`, N: i}
@@ -259,12 +281,14 @@ func enqueueMany(t *testing.T, f *fixture) {
 	_, err = s.Runner.EnqueueMany(t.Context(), many, &jobs.EnqueueOptions{UniqueKey: "x"})
 	require.Error(t, err)
 	require.Empty(t, s.Jobs(jobs.Filter{}), "all or none")
+
 	n, err := s.Runner.EnqueueMany(t.Context(), many, &jobs.EnqueueOptions{RunAt: start.Add(time.Hour), Priority: 3})
 	require.NoError(t, err)
 	require.Equal(t, 1201, n)
 	all := s.Jobs(jobs.Filter{})
 	require.Len(t, all, 1201)
 	require.JSONEq(t, `{"Do":"\"\\\\ü{},","N":1200}`, all[1200].Args)
+
 	n, err = s.Runner.EnqueueMany(t.Context(), nil, nil)
 	require.NoError(t, err)
 	require.Zero(t, n)
@@ -274,22 +298,26 @@ func completeTx(t *testing.T, f *fixture) {
 	db := f.handle()
 	_, err := db.ExecContext(t.Context(), `CREATE TABLE effects (id varchar(32) PRIMARY KEY)`)
 	require.NoError(t, err)
+
 	s := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		conn, err := db.Conn(ctx)
 		require.NoError(t, err)
 		require.Error(t, job.CompleteTx(ctx, conn), "a connection is no transaction")
 		require.NoError(t, conn.Close())
+
 		tx := begin(t, db)
 		defer tx.Rollback()
 		if _, err := tx.ExecContext(ctx, `INSERT INTO effects VALUES ('`+rand.Text()+`')`); err != nil {
 			return err
 		}
+
 		require.NoError(t, job.SetOutput([]int{1, 2}))
 		if err := job.CompleteTx(ctx, tx); err != nil {
 			return err
 		}
 		require.ErrorIs(t, job.CompleteTx(ctx, tx), jobs.ErrStale, "twice")
+
 		switch {
 		case job.Args.Do == "forget" && job.Attempt == 1:
 			return nil // reports success although it rolled back
@@ -301,6 +329,7 @@ func completeTx(t *testing.T, f *fixture) {
 		}
 		return tx.Commit()
 	}, nil))
+
 	for n, c := range []struct {
 		do  string
 		ran []string
@@ -309,6 +338,7 @@ func completeTx(t *testing.T, f *fixture) {
 		ran := s.Advance(time.Minute)
 		require.Equal(t, c.ran, statesOf(ran), c.do)
 		require.Equal(t, `[1,2]`, ran[len(ran)-1].Output)
+
 		rows, err := db.QueryContext(t.Context(), `SELECT count(*) FROM effects`)
 		require.NoError(t, err)
 		var effects int
@@ -324,11 +354,13 @@ func position(t *testing.T, f *fixture) {
 	s := f.newSim(start, nil)
 	type place struct{ After int }
 	var done []int
+
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		var at place
 		found, err := job.Resume(&at)
 		require.NoError(t, err)
 		require.Equal(t, at.After > 0, found)
+
 		for at.After < 6 {
 			done = append(done, at.After)
 			at.After++
@@ -350,11 +382,13 @@ func position(t *testing.T, f *fixture) {
 		}
 		return nil
 	}, nil))
+
 	id := f.enqueue(s, task{}, nil)
 	ran := s.Advance(time.Minute)
 	require.Equal(t, []string{jobs.StateRetryable, jobs.StateRetryable, jobs.StateSucceeded}, statesOf(ran))
 	require.Equal(t, []int{0, 1, 2, 3, 4, 4, 5}, done, "each piece once, but for the one that was rolled back")
 	require.Equal(t, `{"After":6}`, ran[2].Position)
+
 	require.NoError(t, s.Runner.Retry(t.Context(), id))
 	done = nil
 	s.Advance(time.Minute)
@@ -376,12 +410,14 @@ func output(t *testing.T, f *fixture) {
 		}
 		return nil
 	}, nil))
+
 	i := s.Do(other{}, nil)
 	require.JSONEq(t, `{"attempt":1,"text":"\u0000ü'\""}`, i.Output)
 	require.Contains(t, s.Do(other{V: "warn"}, nil).Output, `"attempt":1`)
 	i = s.Do(other{V: "fail"}, nil)
 	require.Empty(t, i.Output, "what failed left nothing")
 	require.Contains(t, s.Advance(time.Minute)[0].Output, `"attempt":2`)
+
 	require.NoError(t, s.Runner.Retry(t.Context(), i.ID))
 	i, err := s.Runner.Get(t.Context(), i.ID)
 	require.NoError(t, err)
@@ -402,10 +438,12 @@ func snooze(t *testing.T, f *fixture) {
 		require.NoError(t, job.Save(ctx, n+1))
 		return jobs.Snooze(time.Hour)
 	}, &jobs.WorkerOptions{MaxAttempts: 1}))
+
 	i := s.Do(other{}, nil)
 	require.Equal(t, jobs.StatePending, i.State)
 	require.Equal(t, start.Add(time.Hour), i.RunAt)
 	require.Zero(t, i.Attempt, "it does not count")
+
 	ran := s.Advance(3 * time.Hour)
 	require.Equal(t, []string{jobs.StatePending, jobs.StatePending, jobs.StateSucceeded}, statesOf(ran))
 	require.Equal(t, 1, ran[2].Attempt)

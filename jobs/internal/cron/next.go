@@ -10,6 +10,7 @@ func (c *cron) day(t time.Time) bool {
 	if c.month&(1<<t.Month()) == 0 {
 		return false
 	}
+
 	dom, dow := c.dom&(1<<t.Day()) != 0, c.dow&(1<<t.Weekday()) != 0
 	if c.domStar || c.dowStar {
 		return dom && dow
@@ -24,6 +25,7 @@ func (c *cron) next(t time.Time, loc *time.Location) time.Time {
 	if c.hour == everyHour {
 		return c.nextElapsed(t.In(loc))
 	}
+
 	// Treat the wall clock as UTC, where each clock time occurs once. resolve is monotonic, so no
 	// earlier clock time can be due after t.
 	local := t.In(loc)
@@ -47,11 +49,13 @@ func (c *cron) match(wall time.Time) (time.Time, bool) {
 			wall = time.Date(wall.Year(), wall.Month(), wall.Day()+1, 0, 0, 0, 0, time.UTC)
 			continue
 		}
+
 		h := lowest(c.hour, wall.Hour())
 		if h < 0 {
 			wall = time.Date(wall.Year(), wall.Month(), wall.Day()+1, 0, 0, 0, 0, time.UTC)
 			continue
 		}
+
 		m := 0
 		if h == wall.Hour() {
 			m = wall.Minute()
@@ -61,6 +65,7 @@ func (c *cron) match(wall time.Time) (time.Time, bool) {
 			wall = time.Date(wall.Year(), wall.Month(), wall.Day(), h+1, 0, 0, 0, time.UTC)
 			continue
 		}
+
 		return time.Date(wall.Year(), wall.Month(), wall.Day(), h, m, 0, 0, time.UTC), true
 	}
 	return time.Time{}, false
@@ -75,6 +80,7 @@ func lowest(set uint64, from int) int {
 	return bits.TrailingZeros64(set)
 }
 
+// nextElapsed is next for an expression that matches every hour. It follows elapsed time.
 func (c *cron) nextElapsed(t time.Time) time.Time {
 	limit := t.AddDate(9, 0, 0)
 	t = t.Add(time.Minute - time.Duration(t.Second())*time.Second - time.Duration(t.Nanosecond()))
@@ -92,6 +98,7 @@ func (c *cron) nextElapsed(t time.Time) time.Time {
 		} else {
 			to = t.Add(time.Duration(60-t.Minute()) * time.Minute)
 		}
+
 		// Stop at a change of the UTC offset, which may shift the minutes.
 		if _, end := t.ZoneBounds(); !end.IsZero() && end.After(t) && end.Before(to) {
 			to = end
@@ -107,6 +114,7 @@ func resolve(wall time.Time, loc *time.Location) time.Time {
 	near := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, loc)
 	start, end := near.ZoneBounds()
 	shows := func(t time.Time) int64 { _, off := t.Zone(); return t.Unix() + int64(off) }
+
 	var first time.Time
 	try := func(t time.Time) { // t: any instant whose offset may be the right one
 		_, off := t.Zone()
@@ -115,6 +123,7 @@ func resolve(wall time.Time, loc *time.Location) time.Time {
 			first = at
 		}
 	}
+
 	try(near)
 	if !start.IsZero() {
 		try(start.Add(-time.Second))
@@ -125,6 +134,8 @@ func resolve(wall time.Time, loc *time.Location) time.Time {
 	if !first.IsZero() {
 		return first
 	}
+
+	// The clock time does not occur, so it lies in the gap at one end of the zone's period.
 	for _, t := range []time.Time{start, end} {
 		if !t.IsZero() && shows(t.Add(-time.Second)) < wall.Unix() && wall.Unix() < shows(t) {
 			return t

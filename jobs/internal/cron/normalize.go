@@ -57,9 +57,11 @@ func normalizeItem(f field, item string) string {
 			span = first + "-6"
 		}
 	}
+
 	if !stepped {
 		return span
 	}
+
 	_, invalid := parseField(span, f.low, f.high, f.names)
 	// A step that is longer than the field selects only the first value.
 	switch n, err := strconv.Atoi(step); {

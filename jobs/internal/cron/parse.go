@@ -39,11 +39,13 @@ func parseCron(expr string) (*cron, error) {
 		}
 		expr = full
 	}
+
 	f := strings.Fields(expr)
 	if len(f) != 5 {
 		return nil, fmt.Errorf("it has %d fields: use five, minute hour day-of-month month day-of-week, "+
 			"or six that begin with the second", len(f))
 	}
+
 	c := &cron{domStar: star(f[2]), dowStar: star(f[4])}
 	for i, to := range []*uint64{&c.minute, &c.hour, &c.dom, &c.month, &c.dow} {
 		p := fields[i]
@@ -53,6 +55,8 @@ func parseCron(expr string) (*cron, error) {
 		}
 		*to = set
 	}
+
+	// Sunday is both 0 and 7, and is stored as 0.
 	if c.dow&(1<<7) != 0 {
 		c.dow = c.dow&^(1<<7) | 1
 	}
@@ -68,6 +72,7 @@ func hasZone(expr string) bool {
 
 func star(field string) bool { return strings.HasPrefix(field, "*") || strings.HasPrefix(field, "?") }
 
+// parseField returns the set of the values that a field allows.
 func parseField(field string, low, high int, names []string) (uint64, error) {
 	var set uint64
 	for item := range strings.SplitSeq(field, ",") {
@@ -80,6 +85,7 @@ func parseField(field string, low, high int, names []string) (uint64, error) {
 			}
 			step = n
 		}
+
 		from, to := low, high
 		if span != "*" && span != "?" {
 			a, b, ranged := strings.Cut(span, "-")
@@ -101,6 +107,7 @@ func parseField(field string, low, high int, names []string) (uint64, error) {
 		} else if names != nil && high == 7 {
 			to = 6 // Sunday once, or a step would count it twice
 		}
+
 		for v := from; v <= to; v += step {
 			set |= 1 << v
 		}
@@ -114,12 +121,14 @@ func value(text string, low, high int, names []string) (int, error) {
 			return i + low, nil
 		}
 	}
+
 	// Atoi would take a sign.
 	for _, r := range text {
 		if r < '0' || r > '9' {
 			return 0, fmt.Errorf("%q is not a value of this field: use %d to %d", text, low, high)
 		}
 	}
+
 	n, err := strconv.Atoi(text)
 	if err != nil || n < low || n > high {
 		return 0, fmt.Errorf("%q is not a value of this field: use %d to %d", text, low, high)

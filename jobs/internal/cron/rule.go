@@ -24,6 +24,7 @@ func Parse(expr string) (Rule, error) {
 	if len(words) > 0 && strings.EqualFold(words[0], "@every") {
 		return parseEvery(strings.Join(words[1:], " "))
 	}
+
 	parse := parseMinutes
 	if len(words) == 6 && !hasZone(words[0]) {
 		parse = parseWithSeconds
@@ -84,6 +85,7 @@ func (r Rule) Next(t time.Time, loc *time.Location) time.Time {
 	if r.cron != nil {
 		return r.cron.next(t, loc)
 	}
+
 	us := t.UnixMicro()
 	d := r.Interval.Microseconds()
 	n := us / d

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// SecondsPrefix begins the Text of the rules that the first two releases cannot read.
+// SecondsPrefix begins the Text of the rules that 0.1.0 cannot read.
 const SecondsPrefix = "cron6 "
 
 // parseWithSeconds parses an expression of six fields, of which the first is the second. Any node
@@ -17,24 +17,30 @@ func parseWithSeconds(words []string) (Rule, error) {
 	if words[2] == "?" || words[4] == "?" {
 		return Rule{}, fmt.Errorf("a ? stands for a day: six fields are %s, without a year", sixFields)
 	}
+
 	second := normalizeField(secondField, words[0])
 	seconds, err := parseField(second, secondField.low, secondField.high, nil)
 	if err != nil {
 		return Rule{}, fmt.Errorf("second %q: %w", words[0], err)
 	}
+
 	rule, err := parseMinutes(words[1:])
 	if err != nil {
 		return Rule{}, fmt.Errorf("%w; six fields are %s", err, sixFields)
 	}
+
+	// With only the second 0, the expression is an ordinary one of five fields.
 	if seconds == 1 {
 		return rule, nil
 	}
+
 	minutes := strings.TrimPrefix(rule.Text, "cron ")
 	rule.seconds = seconds
 	rule.Text = SecondsPrefix + second + " " + minutes
 	if step := evenStep(seconds); step > 0 && strings.ReplaceAll(minutes, "?", "*") == "* * * * *" {
 		rule.Text = "every " + step.String()
 	}
+
 	if n := len(second) + 1 + len(minutes); n > maxExpr {
 		return Rule{}, fmt.Errorf("it has %d bytes: use at most %d", n, maxExpr)
 	}
@@ -50,6 +56,7 @@ func evenStep(seconds uint64) time.Duration {
 	for s := 0; s < 60; s += step {
 		multiples |= 1 << s
 	}
+
 	if 60%step != 0 || multiples != seconds {
 		return 0
 	}

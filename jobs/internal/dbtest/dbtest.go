@@ -64,12 +64,14 @@ func Get(t testing.TB, engine string) *DB {
 	if engine == "sqlite" {
 		return sqlite(t)
 	}
+
 	var db *DB
 	mu.Lock()
 	if free := idle[engine]; len(free) > 0 {
 		db, idle[engine] = free[0], free[1:]
 	}
 	mu.Unlock()
+
 	if db == nil {
 		db = &DB{}
 		db.Driver, db.DSN = lab.Databases()[engine](lasting{t})
@@ -81,11 +83,13 @@ func Get(t testing.TB, engine string) *DB {
 		db.cleaner = sqlx.MustOpen(db.Driver, dsn)
 		lasting{t}.Cleanup(func() { _ = db.cleaner.Close() })
 	}
+
 	t.Cleanup(func() {
 		if db.altered || t.Failed() {
 			_ = db.cleaner.Close()
 			return
 		}
+
 		db.empty(t)
 		mu.Lock()
 		defer mu.Unlock()
@@ -107,6 +111,7 @@ func sqlite(t testing.TB) *DB {
 	escaped, _, _ := strings.Cut(strings.TrimPrefix(dsn, "file:"), "?")
 	path, err := url.PathUnescape(escaped)
 	require.NoError(t, err)
+
 	mu.Lock()
 	defer mu.Unlock()
 	if template == nil {
@@ -131,9 +136,11 @@ func (db *DB) empty(t testing.TB) {
 		others = `SELECT id FROM ` + lab.ProcessList + ` WHERE db=DATABASE() AND id<>CONNECTION_ID()`
 		script = `TRUNCATE nines_jobs; INSERT IGNORE INTO nines_job_legacy VALUES (1,0), (1,1);`
 	}
+
 	for table := range strings.FieldsSeq("edges events keys locks nodes periods progress schedules sweeps tenants waits") {
 		script += `DELETE FROM nines_job_` + table + `;`
 	}
+
 	pool := db.cleaner
 	timing.Eventually(t, func() bool {
 		var sessions []int64
@@ -143,6 +150,7 @@ func (db *DB) empty(t testing.TB) {
 		}
 		return len(sessions) == 0
 	}, "the sessions of the test end")
+
 	_, err := pool.Exec(script + `DROP TABLE IF EXISTS effects`)
 	require.NoError(t, err)
 }

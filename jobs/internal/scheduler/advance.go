@@ -31,6 +31,7 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, all []dueSched
 	if err != nil {
 		return 0, nil, err
 	}
+
 	var batch changes
 	for _, due := range all {
 		if len(batch.slots) >= tickRows {
@@ -38,12 +39,14 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, all []dueSched
 		}
 		batch.add(due.row, s.planOf(due), slices.Contains(live, due.row.Name))
 	}
+
 	if replaced, err = tx.Schedules().ReplaceLive(ctx, batch.replace); err != nil {
 		return 0, nil, err
 	}
 	if err := tx.Schedules().InsertSlots(ctx, batch.slots, all[len(all)-1].now.UnixMicro()); err != nil {
 		return 0, nil, err
 	}
+
 	ok, err := tx.Schedules().AdvanceSchedules(ctx, batch.advances)
 	if err == nil && !ok {
 		err = errTaken
@@ -65,6 +68,7 @@ func (s *Scheduler) planOf(due dueSchedule) plan {
 // add applies a schedule's rule for overlaps to its plan. live says whether it has an unfinished job.
 func (b *changes) add(c *store.Schedule, p plan, live bool) {
 	b.slots = append(b.slots, slotsAt(c, p.skipped, store.Slot{Skipped: "missed"})...)
+
 	held := false
 	switch {
 	case len(p.run) == 0 || c.Overlap == OverlapAllow:
@@ -77,8 +81,10 @@ func (b *changes) add(c *store.Schedule, p plan, live bool) {
 	default:
 		held = live || len(p.run) > 1
 	}
+
 	b.slots = append(b.slots, slotsAt(c, p.run, store.Slot{Held: held})...)
 	b.runs += len(p.run)
+
 	last := c.NextUS
 	for _, at := range slices.Concat(p.skipped, p.run) {
 		last = max(last, at.UnixMicro())
@@ -92,6 +98,7 @@ func slotsAt(c *store.Schedule, times []time.Time, slot store.Slot) (slots []sto
 	for _, at := range times {
 		slot.DueUS = at.UnixMicro()
 		slot.RunUS = at.UnixMicro()
+
 		jitter := c.JitterUS
 		if c.DeadlineUS > 0 {
 			slot.DeadlineUS = slot.DueUS + c.DeadlineUS
@@ -101,6 +108,7 @@ func slotsAt(c *store.Schedule, times []time.Time, slot store.Slot) (slots []sto
 		if jitter > 0 {
 			slot.RunUS += rand.Int64N(jitter)
 		}
+
 		slots = append(slots, slot)
 	}
 	return slots

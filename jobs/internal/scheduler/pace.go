@@ -18,8 +18,9 @@ func (p *Pace) Due(changes int64) bool {
 	return changes != p.changes || !time.Now().Before(p.next)
 }
 
-// Done records a read of n schedules that began after so many changes. The next is due when that
-// makes perSecond rows a second.
+// Done records a read of n schedules. changes is the count of announcements from before the read.
+// If the schedules are many, the next read is due late enough for an average of perSecond rows a
+// second.
 func (p *Pace) Done(changes int64, n, perSecond int) {
 	*p = Pace{changes: changes}
 	if n > store.FewSchedules {

@@ -27,8 +27,9 @@ type plan struct {
 	next    time.Time   // the new next due time; zero if there is none
 }
 
-// planSlots computes each slot from the previous one, so that all schedulers derive the same slots
-// from a row. Its work is bounded, however long the downtime was.
+// planSlots decides which of the slots from next to now run. It computes each slot from the
+// previous one, so that all schedulers derive the same slots from a row. Its work is bounded,
+// however long the downtime was.
 func planSlots(spec cron.Rule, loc *time.Location, catchUp catchUp, startDeadline time.Duration, next, now time.Time) plan {
 	keep := max(catchUp.n, 1)
 	var p plan
@@ -36,6 +37,8 @@ func planSlots(spec cron.Rule, loc *time.Location, catchUp catchUp, startDeadlin
 	for p.next = next; !p.next.IsZero() && !p.next.After(now) && len(due) < planWalk; p.next = spec.Next(p.next, loc) {
 		due = append(due, p.next)
 	}
+
+	// If there are too many slots to count, it continues with the newest ones.
 	if !p.next.IsZero() && !p.next.After(now) {
 		last := due[len(due)-1]
 		newest := newestSlots(spec, loc, last, now, keep+planSkipped)
@@ -43,6 +46,8 @@ func planSlots(spec cron.Rule, loc *time.Location, catchUp catchUp, startDeadlin
 		due = append(due, newest...)
 		p.next = spec.Next(due[len(due)-1], loc)
 	}
+
+	// The newest slots run unless they are too late, and those before them are skipped.
 	cut := max(len(due)-keep, 0)
 	p.passed = max(cut-planSkipped, 0)
 	p.skipped = append(p.skipped, due[p.passed:cut]...)
@@ -67,6 +72,7 @@ func newestSlots(spec cron.Rule, loc *time.Location, after, now time.Time, n int
 		if from.Before(after) || span > 100*365*24*time.Hour {
 			from = after
 		}
+
 		due = due[:0]
 		for at := spec.Next(from, loc); !at.IsZero() && !at.After(now); at = spec.Next(at, loc) {
 			due = append(due, at)

@@ -7,16 +7,18 @@ import (
 	"time"
 )
 
-// markStep is more than the heartbeats of a process's life.
+// markStep is the distance between two marks of a witness. It is more than the heartbeats of a
+// process's life, so they alone never reach a mark.
 const markStep = 1 << 32
 
-// witnessRate is the rows a second that an idle node spends on finding removed schedules.
+// witnessRate is how many rows a second an idle node reads, on average, to find removed schedules.
 const witnessRate = 50
 
-// A witness tells a schedule that the database has lost from one that another process has removed,
-// which leaves no trace. After storing schedules, a process raises its heartbeat counter to a new
-// mark. Commits are lost from the end, so a database that has the mark has received the schedules.
-// An eviction removes the mark too, so a loss also takes a change of server.
+// A witness distinguishes a schedule that the database has lost from one that another process has
+// removed, which leaves no trace. After storing schedules, a process raises its heartbeat counter
+// to a new mark. A failover loses only the latest commits, so a database that has the mark has also
+// received the schedules. An eviction removes the mark too, so a schedule counts as lost only if
+// the server has changed as well.
 type witness struct {
 	stored map[string]*Entry // what Flush has written, and nobody has removed
 	mark   int64
@@ -78,6 +80,7 @@ func (s *Scheduler) findLost(ctx context.Context, node string, changes int64) (b
 			return s.findLost(ctx, node, changes)
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range missing {
@@ -87,6 +90,7 @@ func (s *Scheduler) findLost(ctx context.Context, node string, changes int64) (b
 		}
 		delete(w.stored, name)
 	}
+
 	w.server = server
 	w.pace.Done(changes, len(w.stored), witnessRate)
 	return beat, nil

@@ -64,6 +64,8 @@ func New(st *store.Store, log *slog.Logger, poll time.Duration, ticked func(int,
 	}
 }
 
+// serialized calls fn while this process makes no other change to schedules, so that a late write
+// cannot undo a removal.
 func (s *Scheduler) serialized(ctx context.Context, fn func() error) error {
 	select {
 	case s.writing <- struct{}{}:
@@ -109,6 +111,7 @@ func (s *Scheduler) Refresh(ctx context.Context, name string) error {
 		if e, pending := s.lookup(name); e == nil || pending {
 			return nil
 		}
+
 		_, _, err := s.store.Schedules().Schedule(ctx, name)
 		if errors.Is(err, store.ErrNotFound) {
 			s.markStored(name, nil)
@@ -148,6 +151,7 @@ func (s *Scheduler) Remove(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
+
 		if !found && !s.Pending(name) {
 			err = store.ErrNotFound
 		}
@@ -163,12 +167,14 @@ func (s *Scheduler) Pause(ctx context.Context, name string, on bool) error {
 		if err != nil || on == c.Paused {
 			return err
 		}
+
 		next := c.NextUS
 		if !on {
 			if next, err = nextAfter(&c, now); err != nil {
 				return err
 			}
 		}
+
 		if ok, err := s.store.Schedules().PauseSchedule(ctx, &c, on, next); err != nil || ok {
 			return err
 		}
@@ -217,6 +223,7 @@ func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 		if err != nil {
 			return err
 		}
+
 		if sameDefinition(old, c) {
 			return nil
 		}
@@ -226,6 +233,7 @@ func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 				return err
 			}
 		}
+
 		if ok, err := s.store.Schedules().UpdateSchedule(ctx, c, old.NextUS, next); err != nil || ok {
 			return err
 		}

@@ -26,11 +26,13 @@ func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Durat
 	if err != nil {
 		return 0, err
 	}
+
 	quiet := time.Minute
 	if due != 0 {
 		quiet = time.Duration(min(max(due, now)-now, quiet.Microseconds())) * time.Microsecond
 	}
 	s.quietUntil.Store(new(time.Now().Add(quiet)))
+
 	if due == 0 {
 		return s.poll, nil
 	}
@@ -47,6 +49,8 @@ func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Durat
 		s.lastTickFailed.Store(true)
 		return 0, err
 	}
+
+	// A schedule that this process cannot parse stays due, so the wait is for the slot after it.
 	if !moved && s.unparsed.met.Load() > unparsed {
 		return s.untilSlotAfter(ctx, now)
 	}
@@ -65,8 +69,8 @@ func (s *Scheduler) NothingDueWithin(d time.Duration) bool {
 // leaderGrace is how long TickOverdueSeconds leaves a due slot to the leader.
 const leaderGrace = 200 * time.Millisecond
 
-// TickOverdueSeconds is like Tick, but only for the rules that the first two releases cannot read,
-// and only for slots that the leader has not inserted in time.
+// TickOverdueSeconds is like Tick, but only for the rules that 0.1.0 cannot read, and only for
+// slots that the leader has not inserted in time.
 func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, error) {
 	name, due, now, err := s.store.Schedules().EarliestWithSpec(ctx, cron.SecondsPrefix)
 	if errors.Is(err, store.ErrNotFound) {
@@ -74,6 +78,7 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 	} else if err != nil {
 		return 0, err
 	}
+
 	if wait := time.Duration(min(due-now, s.poll.Microseconds()))*time.Microsecond + leaderGrace; wait > 0 {
 		return wait, nil
 	}
@@ -89,8 +94,9 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 }
 
 // tickSeparately keeps a failing or slow schedule from blocking the others. Such a schedule soon is
-// the most overdue, so the first transaction has only one, and each success doubles the number. A
-// group that fails begins again at one. If it was slow, all its schedules get a transaction each.
+// the most overdue, so the first transaction has only one schedule, and each success doubles the
+// number. If a group fails, the number begins again at one. If it was slow, each of its schedules
+// gets a transaction of its own, because each further try of the group could take another timeout.
 func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	names, err := s.store.Schedules().DueSchedules(ctx)
 	if err != nil {
@@ -143,6 +149,7 @@ func (s *Scheduler) advanceDue(ctx context.Context, names []string, limit int) (
 		inserted = 0
 		replaced = nil
 		moved = false
+
 		rows, err := s.lockDue(ctx, tx, names, limit)
 		if err != nil || len(rows) == 0 {
 			return err
@@ -151,12 +158,14 @@ func (s *Scheduler) advanceDue(ctx context.Context, names []string, limit int) (
 		inserted, replaced, err = s.advance(ctx, tx, rows)
 		return err
 	})
+
 	if errors.Is(err, errTaken) {
 		return true, nil
 	}
 	if err != nil {
 		return false, err
 	}
+
 	s.ticked(inserted, replaced)
 	return moved, nil
 }
@@ -178,6 +187,7 @@ func (s *Scheduler) lockDue(ctx context.Context, tx *store.Store, names []string
 		if err != nil {
 			return nil, err
 		}
+
 		for i := range rows {
 			rule, loc, err := ruleOf(&rows[i])
 			if err != nil {

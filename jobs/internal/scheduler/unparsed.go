@@ -10,10 +10,10 @@ import (
 // unparsed tracks the due schedules that this process cannot parse. They stay due, so every tick
 // meets them again.
 type unparsed struct {
-	met atomic.Int64
+	met atomic.Int64 // how often a tick has met one
 
 	mu     sync.Mutex
-	logged map[string]bool // the causes that have been logged since then
+	logged map[string]bool // the causes that have been logged after since
 	since  time.Time
 }
 

@@ -178,3 +178,11 @@ func (c *claimer) noteOrdinaryClaims(n, limit int) {
 		c.wakeup.send()
 	}
 }
+
+// noteSkippedCalls records that calls may be waiting if the round could not claim from the default
+// queue, or if that queue has used up its rate limit. open has the queues that the round could use.
+func (c *claimer) noteSkippedCalls(open []string) {
+	if !slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
+		c.calls.behind = c.servesCalls()
+	}
+}

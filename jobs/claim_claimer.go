@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -51,15 +50,6 @@ type claimer struct {
 	calls          backlogBypass
 	handoff        peerHandoff
 	isolation
-}
-
-// A queuePass is one visit to each open queue. It continues in the next round if this one runs out
-// of time.
-type queuePass struct {
-	next    string // the first queue that is left
-	began   time.Time
-	wait    time.Duration // the shortest time until the next round that a visited queue needs
-	claimed int           // the jobs that the visited queues have given
 }
 
 // throttle is the time that a queue must wait for its rate limit. It applies only as long as the
@@ -162,137 +152,6 @@ func (c *claimer) claimWithFloors(floors *floors, req store.Claim) ([]store.Clai
 		c.start(contexts[i], e)
 	}
 	return jobs, err
-}
-
-// run claims jobs until ctx ends.
-func (c *claimer) run(ctx context.Context) {
-	idle := func(wait time.Duration) bool { return wait == c.poll && c.idle.covers(wait) }
-	c.loopUnless(ctx, "claim", c.wakeup, idle, tracked(&c.claiming, c.round))
-}
-
-// round claims jobs for the free workers of all queues. It returns the time until the next round.
-func (c *claimer) round(ctx context.Context) (time.Duration, error) {
-	if c.executor.backlog.Load() && c.attempts.mostlyBusy() {
-		_ = backoff.Sleep(ctx, time.Millisecond) // lets attempts that end together share one claim
-	}
-
-	if c.unknownOutcome || !time.Now().Before(c.nextLostCheck) {
-		if err := c.releaseLostClaims(ctx); err != nil {
-			return 0, err
-		}
-		c.unknownOutcome = false
-		c.nextLostCheck = time.Now().Add(c.times.lease)
-	}
-
-	if !c.liveness.holdsLease() {
-		return c.times.heartbeat, nil // the next accepted heartbeat wakes the loop
-	}
-	if err := c.findHealthyPeers(ctx); err != nil {
-		return 0, err
-	}
-	if wait, err := c.isolate(ctx); wait || err != nil {
-		return isolationPoll, err
-	}
-
-	// Assume a backlog until the claims have returned, so that a worker that becomes free meanwhile
-	// wakes the loop. With Config.ClaimInterval, several jobs in a claim are usual, and so only a
-	// claim that fills the workers begins a backlog.
-	ticker := c.announcer.ticker
-	eager := ticker.interval == 0 || c.executor.backlog.Load()
-	c.executor.backlog.Store(eager)
-	wait := c.poll
-	total := 0
-	queues, _ := c.workers.serves()
-	backlog := slices.ContainsFunc(queues, func(queue string) bool { return c.attempts.freeWorkers(queue) == 0 })
-
-	began := time.Now()
-	blocked, err := c.bypassBacklog(ctx)
-	if err != nil {
-		return 0, err
-	}
-	open := c.openQueues()
-	if blocked {
-		open = slices.DeleteFunc(open, func(queue string) bool { return queue == defaultQueue })
-		backlog = true
-	}
-
-	// Each queue takes statements, so a pass through many of them can need several rounds.
-	first := max(slices.Index(open, c.unfinished.next), 0)
-	if first > 0 {
-		began = c.unfinished.began
-		wait = c.unfinished.wait
-		total = c.unfinished.claimed
-		backlog = true
-	}
-	c.unfinished = queuePass{}
-
-	slice := store.NewTimeSlice(ctx)
-	for _, queue := range open[first:] {
-		if !slice.Next() {
-			c.unfinished = queuePass{next: queue, began: began, wait: wait, claimed: total}
-			return 0, nil
-		}
-
-		free := c.attempts.freeWorkers(queue)
-		if free == 0 { // SetConcurrency has just lowered it
-			continue
-		}
-
-		c.usedDedicated = false
-		c.queueFull = false
-		n, err := c.claimInTurn(ctx, queue, min(free, claimBatch))
-		total += n
-		if err != nil {
-			return 0, err
-		}
-		if queue == defaultQueue {
-			c.noteOrdinaryClaims(n, min(free, claimBatch))
-		}
-
-		r := c.rotations[queue]
-		if r.floors.used { // a claim that began at a floor may have passed over a job
-			wait = min(wait, time.Until(r.floors.rescanAt))
-			r.floors.used = false
-		}
-		batchWasFull := n == claimBatch && free > n
-		workersStillFree := n == free && c.usedDedicated
-		if r.more || batchWasFull || workersStillFree {
-			wait = 0
-		} else if r.wait > 0 {
-			wait = min(wait, r.wait)
-		}
-
-		// A claim of several kinds can return fewer jobs than are ready if it races with another
-		// node, so any claim of more than one job suggests a backlog.
-		if n > 1 && eager {
-			backlog = true
-		} else if n > 1 {
-			wait = min(wait, 2*ticker.interval) // The next tick comes first, if there is one.
-		}
-		backlog = backlog || n == min(free, claimBatch) || c.clusterLimits[queue] > 0
-	}
-
-	c.executor.backlog.Store(backlog)
-	if backlog && !eager {
-		wait = 0 // A worker may have become free without waking the loop.
-	}
-	if !backlog && len(c.handoff.peers) == 0 {
-		ticker.emptiedAt.Store(&began)
-	}
-	if !slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
-		c.calls.behind = c.servesCalls()
-	}
-
-	wait = min(wait, c.untilCallSearch())
-	for _, t := range c.throttled {
-		if t.wait > began.Sub(t.since) {
-			wait = min(wait, t.left())
-		}
-	}
-	if next := c.resumed(total > 0); c.promoter.suspects.Load() {
-		wait = min(wait, max(next, time.Millisecond))
-	}
-	return wait, nil
 }
 
 // releaseLostClaims returns jobs to their queues that this process owns in the database but is not

@@ -98,7 +98,8 @@ func (c *claimer) bypassBacklog(ctx context.Context) (blocked bool, err error) {
 	}
 
 	if c.untilCallSearch() <= 0 {
-		b.searchedAt, b.changes = time.Now(), c.changes.Load()
+		b.searchedAt = time.Now()
+		b.changes = c.changes.Load()
 		if b.ready, err = c.store.Claims().FirstReady(ctx, defaultQueue, c.startableCalls()); err != nil {
 			return false, err
 		}
@@ -111,18 +112,7 @@ func (c *claimer) bypassBacklog(ctx context.Context) (blocked bool, err error) {
 
 	// Calls often fall due together, so one claim takes all that can start.
 	for len(b.ready) > 0 && ctx.Err() == nil {
-		req := c.request(defaultQueue, store.Turn{}, 0)
-		req.Kinds = c.startableCalls()
-		for _, kind := range req.Kinds {
-			if id, ok := b.ready[kind.Name]; ok {
-				req.IDs = append(req.IDs, id)
-			}
-		}
-		req.Limit = len(req.IDs)
-		if b.shared {
-			req.Limit = min(req.Limit, c.attempts.freeWorkers(defaultQueue))
-		}
-
+		req := c.requestCalls()
 		if req.Limit == 0 {
 			break
 		}
@@ -159,21 +149,41 @@ func (c *claimer) bypassBacklog(ctx context.Context) (blocked bool, err error) {
 	return false, err
 }
 
+// requestCalls returns a claim of those of the calls that the search has found that can start now.
+func (c *claimer) requestCalls() store.Claim {
+	b := &c.calls
+	req := c.request(defaultQueue, store.Turn{}, 0)
+	req.Kinds = c.startableCalls()
+	for _, kind := range req.Kinds {
+		if id, ok := b.ready[kind.Name]; ok {
+			req.IDs = append(req.IDs, id)
+		}
+	}
+
+	req.Limit = len(req.IDs)
+	if b.shared {
+		req.Limit = min(req.Limit, c.attempts.freeWorkers(defaultQueue))
+	}
+	return req
+}
+
 // noteOrdinaryClaims records the ordinary claims of one round in the default queue, which have
 // started n jobs out of limit.
 func (c *claimer) noteOrdinaryClaims(n, limit int) {
 	b := &c.calls
+	leftJobs := n == limit || c.queueFull || c.rotations[defaultQueue].more
 	// A claim does not say whether a cluster limit has cut it short.
-	b.behind = b.behind || n == limit || c.queueFull || c.rotations[defaultQueue].more ||
-		(n > 0 && c.clusterLimits[defaultQueue] > 0)
+	mayBeCutShort := n > 0 && c.clusterLimits[defaultQueue] > 0
+	b.behind = b.behind || leftJobs || mayBeCutShort
 
 	// Unless the queue's limits have refused them, the other jobs have had their chance. The calls
 	// may then bypass them again.
-	if len(b.bypassed) > 0 && (n > 0 || !c.queueFull) {
+	othersHadTheirChance := n > 0 || !c.queueFull
+	if len(b.bypassed) > 0 && othersHadTheirChance {
 		clear(b.bypassed)
 		b.searchAgain()
 	}
-	if b.othersGoNext && (n > 0 || !c.queueFull) {
+	if b.othersGoNext && othersHadTheirChance {
 		b.othersGoNext = false
 		c.wakeup.send()
 	}

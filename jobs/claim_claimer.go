@@ -104,7 +104,9 @@ func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim 
 
 // claim claims jobs and starts them. It uses the queue's floors where they apply.
 func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
-	if c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
+	besideOldSnapshot := c.running && c.stats.latest().oldSnapshot
+	withoutTenants := req.Tenant == "" && req.Others == nil
+	if besideOldSnapshot && withoutTenants && c.store.Claims().IsPlain(req) {
 		return c.claimWithFloors(&c.rotations[req.Queue].floors, req)
 	}
 	return c.claimWithFloors(nil, req)
@@ -148,7 +150,8 @@ func (c *claimer) claimWithFloors(floors *floors, req store.Claim) ([]store.Clai
 	for i, e := range attempts {
 		c.usedDedicated = c.usedDedicated || e.dedicated
 		hasDeadline := e.attempt == 1 && jobs[i].DeadlineUS > 0
-		e.exemptFromPacing = e.dedicated || hasDeadline || req.RateLimited || req.TenantRate || e.suspicion > unsuspected
+		hasRateLimit := req.RateLimited || req.TenantRate
+		e.exemptFromPacing = e.dedicated || hasDeadline || hasRateLimit || e.suspicion > unsuspected
 		c.start(contexts[i], e)
 	}
 	return jobs, err

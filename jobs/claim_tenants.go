@@ -77,7 +77,9 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 
 	// While workers are free, the next round goes on with the tenants that this one has not
 	// reached. Once "" has had two turns without a claim in between, every tenant has had one.
-	r.more = open && total < limit && (r.more || (!whole && r.wraps < 2))
+	canClaim := open && total < limit
+	tenantsAreLeft := !whole && r.wraps < 2
+	r.more = canClaim && (r.more || tenantsAreLeft)
 	if s := &r.scan; s.opens != nil && !s.usedAt.IsZero() {
 		r.wait = s.wait()
 	}
@@ -108,8 +110,8 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 				}
 				share := claimed[turn.Tenant]
 				n = share.jobs
-				total = total + share.jobs
-				left = left - 1
+				total += share.jobs
+				left--
 				if err != nil || c.queueFull { // the tenant keeps its turn
 					return total, false, err
 				}
@@ -126,6 +128,7 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 					r.wraps++
 				}
 			}
+
 			// After a claim, the wait that is known may be outdated. The next round then follows at
 			// once, and learns how long a limited tenant has to wait.
 			if n > 0 {
@@ -150,9 +153,11 @@ type claimedShare struct{ limit, jobs int }
 func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int, claimed map[string]claimedShare) error {
 	var req store.Claim
 	for i, turn := range turns {
-		if i > 0 && (free == 0 || (turn.Open() && turn.Limited) || !c.store.Claims().IsPlain(req)) {
+		needsOwnClaim := turn.Open() && turn.Limited
+		if i > 0 && (free == 0 || needsOwnClaim || !c.store.Claims().IsPlain(req)) {
 			break
-		} else if !turn.Open() {
+		}
+		if !turn.Open() {
 			continue
 		}
 
@@ -162,7 +167,9 @@ func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int
 		} else {
 			req.Others = append(req.Others, store.Share{Tenant: turn.Tenant, Limit: share})
 		}
-		claimed[turn.Tenant], free, open = claimedShare{limit: share}, free-share, open-1
+		claimed[turn.Tenant] = claimedShare{limit: share}
+		free -= share
+		open--
 	}
 
 	jobs, err := c.claim(req)

@@ -39,14 +39,24 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 		}
 	}
 
-	// Without a valid scan, the next tenants come from the database. A new scan is worth its cost
-	// only if there are more tenants, and at most a quarter of these can run.
 	s.opens = nil
 	turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.handoff.kindsToClaim(queue, c.kinds), n, c.times.tenantScan)
-	if err != nil || whole || !c.running || 4*countOpen(turns) > len(turns) || time.Now().Before(s.next) {
+	if err != nil || whole || !c.running {
 		return turns, whole, err
 	}
 
+	// There are more tenants. A scan of all is worth its cost only if at most a quarter of these can
+	// run.
+	manyCanRun := 4*countOpen(turns) > len(turns)
+	if manyCanRun || time.Now().Before(s.next) {
+		return turns, false, nil
+	}
+	return c.scanTenants(ctx, queue, r)
+}
+
+// scanTenants is nextTurns for all tenants of the queue. It replaces r.scan.
+func (c *claimer) scanTenants(ctx context.Context, queue string, r *rotation) (turns []store.Turn, whole bool, err error) {
+	s := &r.scan
 	began := time.Now()
 	changes := c.changes.Load()
 	newestID, err := c.store.Tenants().NewestID(ctx)

@@ -87,7 +87,8 @@ func (r *Runner) Batch(ctx context.Context, batch int64) (BatchInfo, error) {
 
 	info := BatchInfo{Open: open}
 	for outcome, n := range outcomes {
-		switch info.Total += n; outcome {
+		info.Total += n
+		switch outcome {
 		case store.OutPending, store.OutRunning, store.OutRetryable:
 			info.Unfinished += n
 		case store.OutSucceeded, store.OutWarning:

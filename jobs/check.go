@@ -50,6 +50,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	r.mu.Lock()
 	mode := r.mode
 	r.mu.Unlock()
+
 	// Between two calls of Step no loop runs, and the next call may never come. Check must
 	// therefore itself test again what the last Step has found.
 	resting := mode == modeStep && len(r.stepping) == 0
@@ -77,7 +78,10 @@ func (r *Runner) Check(ctx context.Context) error {
 	}
 
 	var texts, remedies []string
-	warn := func(text, remedy string) { texts, remedies = append(texts, text), append(remedies, remedy) }
+	warn := func(text, remedy string) {
+		texts = append(texts, text)
+		remedies = append(remedies, remedy)
+	}
 
 	stalled := cmp.Or(r.claiming.Check("no claim"), r.ticking.Check("no round of the scheduler"), r.enqueuing.Check("no enqueue"))
 	if stalled != nil {

@@ -197,7 +197,8 @@ func (s *attemptSet) summary() (n attemptSummary) {
 	for _, e := range s.running {
 		n.worst = max(n.worst, e.suspicion)
 		if e.held || time.Since(e.began) < s.times.isolation {
-			n.recent, n.recentSuspect = true, n.recentSuspect || e.suspicion > unsuspected
+			n.recent = true
+			n.recentSuspect = n.recentSuspect || e.suspicion > unsuspected
 		}
 	}
 	return n
@@ -237,7 +238,8 @@ func (s *attemptSet) findStuck() (stuck []*execution) {
 
 		stuck = append(stuck, e)
 		if !e.overrun.reported {
-			e.overrun.reported, fresh = true, append(fresh, e)
+			e.overrun.reported = true
+			fresh = append(fresh, e)
 		}
 	}
 	s.mu.Unlock()

@@ -42,8 +42,9 @@ type newJob struct {
 // follow takes on the announcement of a new job, and reports whether it has. It does so only for a
 // job that waits for nothing and has no tenant. Otherwise the caller must wake the nodes.
 func (a *announcer) follow(id int64, j store.NewJob, inTx bool) bool {
-	if j.After != nil || j.RunUS != 0 || j.Replace || j.OpensBatch || j.OrderKey+j.LimitKey+j.Tenant != "" ||
-		a.store.Restricted() {
+	mayWait := j.After != nil || j.RunUS != 0 || j.Replace || j.OpensBatch
+	hasKeyOrTenant := j.OrderKey+j.LimitKey+j.Tenant != ""
+	if mayWait || hasKeyOrTenant || a.store.Restricted() {
 		return false
 	}
 

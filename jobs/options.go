@@ -173,7 +173,8 @@ func validKey(key string) bool { return len(key) <= maxName && truncateText(key,
 // checkCombinations calls bad for each option that conflicts with another.
 func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 	replace := o.Replace || o.Debounce != 0
-	if (replace || o.UniqueWhileWaiting) && (o.UniqueKey == "" || o.UniquePeriod != 0) {
+	hasPlainKey := o.UniqueKey != "" && o.UniquePeriod == 0
+	if (replace || o.UniqueWhileWaiting) && !hasPlainKey {
 		bad("EnqueueOptions.UniqueWhileWaiting, Replace and Debounce need a UniqueKey and no UniquePeriod")
 	}
 
@@ -181,10 +182,12 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 		bad("EnqueueOptions.Replace and Debounce cannot change a job's After or Batch: leave those out")
 	}
 
-	if o.Debounce < 0 || o.Debounce > 366*24*time.Hour || (o.Debounce != 0 && !o.RunAt.IsZero()) {
+	hasTwoTimes := o.Debounce != 0 && !o.RunAt.IsZero()
+	if o.Debounce < 0 || o.Debounce > 366*24*time.Hour || hasTwoTimes {
 		bad("EnqueueOptions.Debounce is %v: use up to 366 days, and no RunAt", o.Debounce)
 	}
-	if o.MaxDebounce != 0 && (o.Debounce == 0 || o.MaxDebounce < o.Debounce || o.MaxDebounce > 366*24*time.Hour) {
+	boundsDebounce := o.Debounce != 0 && o.MaxDebounce >= o.Debounce && o.MaxDebounce <= 366*24*time.Hour
+	if o.MaxDebounce != 0 && !boundsDebounce {
 		bad("EnqueueOptions.MaxDebounce is %v: set Debounce, and use at least that and up to 366 days", o.MaxDebounce)
 	}
 
@@ -221,6 +224,7 @@ func (in preparedJob) row() store.NewJob {
 		Tenant:       o.Tenant,
 		Batch:        o.Batch,
 	}
+
 	j.WhileWaiting = j.Replace || o.UniqueWhileWaiting
 	if !o.RunAt.IsZero() {
 		j.RunUS = o.RunAt.UnixMicro()

@@ -28,7 +28,8 @@ func (j *Job[A]) Progress(ctx context.Context, percent int, note string) error {
 	}
 
 	e.mu.Lock()
-	over, busy := e.returned.Load(), e.progress.writing
+	over := e.returned.Load()
+	busy := e.progress.writing
 	written := make(chan error, 1)
 	if !over {
 		e.progress = progress{&store.Progress{Percent: min(max(percent, 0), 100), Note: truncateText(note, 1000)}, true}

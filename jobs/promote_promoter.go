@@ -66,7 +66,9 @@ func (p *promoter) observe(ctx context.Context) error {
 
 	// The claimer leaves out its polls while the Runner is idle, so it needs a wake-up when that
 	// ends.
-	if idle := err == nil && pending.Idle && !pending.Suspects; p.idle.record(idle, began) && !idle {
+	idle := err == nil && pending.Idle && !pending.Suspects
+	wasIdle := p.idle.record(idle, began)
+	if wasIdle && !idle {
 		p.wakeClaimer.send()
 	}
 
@@ -79,11 +81,13 @@ func (p *promoter) observe(ctx context.Context) error {
 	}
 
 	p.last = pending
-	if p.independent.Swap(!pending.Dependent) && pending.Dependent {
+	wasIndependent := p.independent.Swap(!pending.Dependent)
+	if wasIndependent && pending.Dependent {
 		p.sweeper.startPass(store.SweepDependent) // the recorder has not been looking for dependents
 	}
 
-	if p.suspects.Swap(pending.Suspects) != pending.Suspects || !maps.Equal(rules, p.queueRules()) {
+	hadSuspects := p.suspects.Swap(pending.Suspects)
+	if hadSuspects != pending.Suspects || !maps.Equal(rules, p.queueRules()) {
 		p.rules.Store(&rules)
 		p.wakeClaimer.send()
 	}
@@ -103,7 +107,8 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	changed := 0
 	var errs []error
 	did := func(n int, again bool, err error) {
-		changed, errs = changed+n, append(errs, err)
+		changed += n
+		errs = append(errs, err)
 		if again {
 			wait = 0
 		}
@@ -169,9 +174,11 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 		}
 	}
 
+	// A job that a dependency or an order key has released may still wait for its time or its limit.
+	mayStillWait := n > 0 && len(c.Ended)+len(c.Orders) > 0
 	switch {
-	case deferred || err != nil || (n > 0 && len(c.Ended)+len(c.Orders) > 0):
-		p.notifier.wake(topicDue) // a released job may still wait for its time or its limit
+	case deferred || err != nil || mayStillWait:
+		p.notifier.wake(topicDue)
 	case n > 0:
 		p.notifier.changes.Add(1)
 		p.notifier.wake(topicWake)

@@ -30,7 +30,8 @@ func (s *sweeper) hurry() { s.hurried.Store(true) }
 
 // startPass starts a full pass of one sweep.
 func (s *sweeper) startPass(sweep store.Sweep) {
-	s.passes[sweep], s.next = &store.Cursor{}, time.Time{}
+	s.passes[sweep] = &store.Cursor{}
+	s.next = time.Time{}
 }
 
 // step handles one page of each sweep if it is time to. It returns the number of changes and the
@@ -59,10 +60,17 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 		var failure error
 		if at := s.passes[sweep]; at == nil {
 			n, more, failure = s.store.Sweeps().SweepNext(ctx, sweep)
-		} else if n, failure = s.store.Sweeps().SweepPage(ctx, sweep, at); *at != (store.Cursor{}) || failure != nil {
-			passes[sweep], more = at, true
+		} else {
+			n, failure = s.store.Sweeps().SweepPage(ctx, sweep, at)
+			more = *at != (store.Cursor{}) || failure != nil
+			if more {
+				passes[sweep] = at
+			}
 		}
-		changed, again, err = changed+n, again || (n > 0 && more), errors.Join(err, failure)
+
+		changed += n
+		again = again || (n > 0 && more)
+		err = errors.Join(err, failure)
 	}
 
 	switch took := min(time.Since(began), time.Second); {

@@ -108,7 +108,8 @@ func (c *completer) graceExpired() bool {
 // mayWait reports whether a wait for a lock would end before the workers are cancelled.
 func (c *completer) mayWait() bool {
 	at := c.drain.at.Load()
-	return c.runCtx.Err() == nil && c.drain.grace.Load() == nil && (at == nil || time.Until(*at) > store.LockWait)
+	cancelled := c.runCtx.Err() != nil || c.drain.grace.Load() != nil
+	return !cancelled && (at == nil || time.Until(*at) > store.LockWait)
 }
 
 // keyWaitPause separates two waits for a unique key, because each of them delays all postponed
@@ -118,7 +119,8 @@ const keyWaitPause = 700 * time.Millisecond
 // retryPostponed retries the postponed results with backoff until none is left.
 func (c *completer) retryPostponed() {
 	keys := store.KeyWaiter{Pause: keyWaitPause}
-	for n, left := 0, c.takePostponed(nil); len(left) > 0; n, left = n+1, c.takePostponed(left) {
+	left := c.takePostponed(nil)
+	for n := 0; len(left) > 0; n++ {
 		time.Sleep(backoff.Delay(n, 5*time.Millisecond, 100*time.Millisecond))
 		last := c.graceExpired()
 
@@ -141,6 +143,8 @@ func (c *completer) retryPostponed() {
 			}
 			left = nil
 		}
+
+		left = c.takePostponed(left)
 	}
 }
 

@@ -194,7 +194,8 @@ func (r *recorder) setAside(runCtx context.Context, res result, err error, timed
 		return []result{res}
 	}
 
-	switch res.rejections++; res.rejections {
+	res.rejections++
+	switch res.rejections {
 	case maxRejections:
 		res = res.fallback(err)
 	case 2 * maxRejections:

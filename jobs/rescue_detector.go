@@ -86,7 +86,7 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 		if p := rec.report; p != nil && now.Sub(own.lastFailure) > t.heartbeatTimeout() {
 			unconfirmed = true
 			if now.Sub(p.lastCheck) >= t.fastHeartbeat/2 {
-				p.checks = p.checks + 1
+				p.checks++
 				p.lastCheck = now
 			}
 			outwaited := p.doubted && rec.lapsed

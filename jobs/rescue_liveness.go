@@ -248,7 +248,8 @@ func (l *liveness) run(ctx context.Context, registered bool) {
 // heartbeats refute such a report. The wait also ends early if dbrouter has replaced the pool of
 // the reserved connection.
 func (l *liveness) awaitNextHeartbeat(ctx context.Context) {
-	due, fast := time.After(l.times.heartbeat), time.Tick(l.times.fastHeartbeat)
+	due := time.After(l.times.heartbeat)
+	fast := time.Tick(l.times.fastHeartbeat)
 	for {
 		select {
 		case <-fast:

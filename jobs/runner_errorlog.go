@@ -38,7 +38,7 @@ func (l *errorLog) add(op string, err error, permanent bool) (first bool) {
 		l.byOp = map[string]opError{}
 	}
 
-	l.count = l.count + 1
+	l.count++
 	l.lastAt = time.Now()
 	l.byOp[op] = opError{err, l.lastAt, permanent}
 	return first

@@ -26,7 +26,10 @@ func (m *maintainer) pruneLoop(ctx context.Context) {
 // Deleted slots cannot come back, because the schedule's next due time is past them.
 func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error) {
 	more := false
-	did := func(again bool, failure error) { more, err = more || again, cmp.Or(err, failure) }
+	did := func(again bool, failure error) {
+		more = more || again
+		err = cmp.Or(err, failure)
+	}
 
 	for i := range m.retentions {
 		did(m.store.Control().Prune(ctx, &m.retentions[i]))

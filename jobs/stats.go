@@ -134,7 +134,8 @@ func (c *counters) count(outcome string) {
 
 // Stats returns a snapshot without querying the database.
 func (r *Runner) Stats() Stats {
-	snap, c := r.stats.latest(), &r.recorder.counters
+	snap := r.stats.latest()
+	c := &r.recorder.counters
 	s := Stats{
 		Live:       maps.Clone(snap.live),
 		Backlog:    maps.Clone(snap.backlog),
@@ -169,11 +170,18 @@ func (r *Runner) Stats() Stats {
 	}
 
 	s.Scheduling = r.schedules.scheduling.Load()
-	s.Succeeded, s.Warned, s.Failed = c.succeeded.Load(), c.warned.Load(), c.failed.Load()
-	s.Retried, s.Cancelled, s.Skipped = c.retried.Load(), c.cancelled.Load(), c.skipped.Load()
-	s.Discarded, s.Snoozed = c.discarded.Load(), c.snoozed.Load()
-	s.GivenBack, s.Taken = c.givenBack.Load(), c.taken.Load()
-	s.Slots, s.Rescued = r.schedules.slots.Load(), r.rescuer.rescued.Load()
+	s.Succeeded = c.succeeded.Load()
+	s.Warned = c.warned.Load()
+	s.Failed = c.failed.Load()
+	s.Retried = c.retried.Load()
+	s.Cancelled = c.cancelled.Load()
+	s.Skipped = c.skipped.Load()
+	s.Discarded = c.discarded.Load()
+	s.Snoozed = c.snoozed.Load()
+	s.GivenBack = c.givenBack.Load()
+	s.Taken = c.taken.Load()
+	s.Slots = r.schedules.slots.Load()
+	s.Rescued = r.rescuer.rescued.Load()
 	s.Faults, _ = r.dbErrors.history()
 	return s
 }

@@ -92,14 +92,19 @@ func (r *statsReader) refresh(ctx context.Context) (time.Duration, error) {
 func (r *statsReader) findOldSnapshot(ctx context.Context, s *snapshot) {
 	if r.dialect == dialect.MySQL {
 		last := r.latest()
-		s.slowSnapshot, s.snapshotSought = last.slowSnapshot, cmp.Or(last.snapshotSought, s.at)
+		s.slowSnapshot = last.slowSnapshot
+		s.snapshotSought = cmp.Or(last.snapshotSought, s.at)
 		if s.at.Sub(s.snapshotSought) < time.Minute {
 			return
 		}
 		s.snapshotSought = s.at
-	} else if s.oldSnapshot, _ = r.store.Reports().OldSnapshot(ctx, floorAfter, 0); !s.oldSnapshot {
-		return
+	} else {
+		s.oldSnapshot, _ = r.store.Reports().OldSnapshot(ctx, floorAfter, 0)
+		if !s.oldSnapshot {
+			return
+		}
 	}
+
 	s.slowSnapshot, _ = r.store.Reports().OldSnapshot(ctx, 50_000, time.Minute)
 }
 
@@ -193,6 +198,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 // its kinds, as in 0.1.0 (d18ce92), is assumed to run all of them.
 func (s *snapshot) served(kind, queue string) bool {
 	return slices.ContainsFunc(s.nodes, func(n NodeInfo) bool {
-		return n.Working && (len(n.Kinds) == 0 || (slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue)))
+		listed := slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue)
+		return n.Working && (len(n.Kinds) == 0 || listed)
 	})
 }

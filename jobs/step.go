@@ -126,8 +126,12 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 		again = wait < time.Second
 	}
 
-	// The next work is the earliest of a slot, a delayed job, the end of a rate limit's wait and a
-	// failure to report.
+	return r.findNextWork(ctx, c, res)
+}
+
+// findNextWork sets res.Next to the earliest of a slot, a delayed job, the end of a rate limit's wait
+// and a failure to report.
+func (r *Runner) findNextWork(ctx context.Context, c *claimer, res *StepResult) error {
 	slot, now, err := r.store.Schedules().NextSlot(ctx)
 	next := min(cmp.Or(slot, store.Never), r.promoter.last.NextUS)
 	for _, t := range c.throttled {
@@ -138,11 +142,13 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 			next = min(next, now+rotation.wait.Microseconds())
 		}
 	}
+
 	if r.failures.hook != nil && err == nil {
 		var due int64
 		due, err = r.store.Events().NextFailure(ctx)
 		next = min(next, max(due, now))
 	}
+
 	if next != store.Never {
 		res.Next = fromMicros(next)
 	}

@@ -41,7 +41,8 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 		}
 
 		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.dialect, err)
-		if err != nil && !final && !logged && ctx.Err() == nil && !streak.Doubtful() {
+		keepsTrying := err != nil && !final
+		if keepsTrying && !logged && ctx.Err() == nil && !streak.Doubtful() {
 			r.log.Warn("jobs: Wait cannot read its job and keeps trying", "job", id, "error", err)
 			logged = true
 		}

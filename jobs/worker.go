@@ -86,7 +86,8 @@ func (s *workerSet) change(fn func(*workerView)) {
 	old := s.current.Load()
 	v := &workerView{byKind: maps.Clone(old.byKind), limits: maps.Clone(old.limits)}
 	fn(v)
-	v.queues, v.kinds = slices.Sorted(maps.Keys(v.limits)), slices.Sorted(maps.Keys(v.byKind))
+	v.queues = slices.Sorted(maps.Keys(v.limits))
+	v.kinds = slices.Sorted(maps.Keys(v.byKind))
 	s.current.Store(v)
 }
 

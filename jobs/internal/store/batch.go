@@ -47,7 +47,8 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 
 	// A callback that is no longer held for its members has been released or cancelled, if the job
 	// is a callback at all.
-	if err == nil && (state != Blocked || (hold != ForMembers && hold != ForBatch)) {
+	awaitsMembers := state == Blocked && (hold == ForMembers || hold == ForBatch)
+	if err == nil && !awaitsMembers {
 		if err = s.isBatch(ctx, batch); err == nil && outcome == OutCancelled {
 			err = ErrBatchFinished
 		} else if err == nil {
@@ -181,7 +182,8 @@ func (s Batches) PruneMembers(ctx context.Context) (more bool, err error) {
 	}
 
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-		where, emptied := `job_id IN (`+numbers(batches)+`)`, batches
+		where := `job_id IN (` + numbers(batches) + `)`
+		emptied := batches
 		page, err := collect(ctx, tx, (*edge).fields, `SELECT job_id, after_id FROM nines_job_edges WHERE `+where+`
 			ORDER BY job_id, after_id LIMIT `+s.limit(memberPage))
 

@@ -156,7 +156,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 				if err != nil {
 					return total, err
 				}
-				total, batch = total+len(handled), without(batch, handled)
+				total += len(handled)
+				batch = without(batch, handled)
 			}
 			skipped = append(skipped, batch...)
 		}
@@ -179,7 +180,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 				return err
 			})
 			if err == nil && len(locked) == 0 {
-				total, changed = total+n, append(changed, skipped[i])
+				total += n
+				changed = append(changed, skipped[i])
 			}
 			return err
 		})

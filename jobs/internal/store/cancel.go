@@ -138,7 +138,8 @@ func (s Control) ApplyCancels(ctx context.Context) (n int, err error) {
 			`SELECT id, job_id`+s.fromTopic(`{cancel}`, ` AND job_id IN (`+numbers(ids)+`)`))
 		var events, jobs []int64
 		for _, r := range requests {
-			events, jobs = append(events, r.Event), append(jobs, r.Job)
+			events = append(events, r.Event)
+			jobs = append(jobs, r.Job)
 		}
 
 		if err == nil {

@@ -60,7 +60,8 @@ func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) 
 func (s Reports) keyScan(ctx context.Context, f Filter) (index, where string, err error) {
 	column := s.ifMySQL(`live_key`, `unique_key`)
 	key := f.UniqueKey
-	switch index = "unique"; {
+	index = "unique"
+	switch {
 	case f.UniqueKey != "":
 	case f.OrderKey != "":
 		return "order", `order_turn IN ({has_turn},{in_line}) AND order_key=` + s.quote(f.OrderKey) + ` ORDER BY order_turn`, nil

@@ -44,7 +44,8 @@ type Share struct {
 
 // IsPlain reports whether a claim is one scan of a PostgreSQL index, to which others can be added.
 func (s Claims) IsPlain(c Claim) bool {
-	return s.d == dialect.Postgres && c.ClusterLimit == 0 && !c.RateLimited && !c.TenantRate && c.Suspect == nil && !s.mergesKinds(c)
+	hasLimit := c.ClusterLimit != 0 || c.RateLimited || c.TenantRate
+	return s.d == dialect.Postgres && !hasLimit && c.Suspect == nil && !s.mergesKinds(c)
 }
 
 // Claimed is a job that has been claimed.
@@ -290,7 +291,8 @@ func (s Claims) headOfKind(c Claim, kind, limit string) string {
 // It first finds each kind's share of the jobs, so that it locks no more than it claims. SQLite's
 // planner needs no such help.
 func (s Claims) mergesKinds(c Claim) bool {
-	return len(c.Kinds) > 1 && !c.OwnKindsOnly && c.Suspect == nil && c.IDs == nil && s.Indexed()
+	namesJobs := c.Suspect != nil || c.IDs != nil
+	return len(c.Kinds) > 1 && !c.OwnKindsOnly && !namesJobs && s.Indexed()
 }
 
 // sharesOf returns a query that counts, by kind, the first jobs among the heads of the kinds.

@@ -107,7 +107,8 @@ func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 		var keys []string
 		var edges []edge
 		for _, j := range jobs {
-			ids, edges = append(ids, j.id), append(edges, j.edges()...)
+			ids = append(ids, j.id)
+			edges = append(edges, j.edges()...)
 			if j.after == "" && j.order != "" {
 				keys = append(keys, j.order)
 			}
@@ -356,7 +357,8 @@ func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (order
 		if j.order == "" {
 			plain = append(plain, j.id)
 		} else {
-			ordered, orders = append(ordered, j.id), append(orders, j.order)
+			ordered = append(ordered, j.id)
+			orders = append(orders, j.order)
 		}
 	}
 

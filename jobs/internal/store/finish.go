@@ -31,7 +31,8 @@ func (s Attempts) isRunningAny(batch []Attempt, args []any) (string, []any) {
 		starts[i] = a.StartedUS
 	}
 
-	and, list := s.isRunning(batch[0].Owner, batch[0].Number), numbers(distinct(starts))
+	and := s.isRunning(batch[0].Owner, batch[0].Number)
+	list := numbers(distinct(starts))
 	if s.d != dialect.Postgres {
 		return and + ` AND started_us IN (` + list + `)`, args
 	}

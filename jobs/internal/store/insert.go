@@ -50,7 +50,9 @@ type row struct {
 }
 
 func (r *row) add(columns, values string, args ...any) {
-	r.columns, r.values, r.args = append(r.columns, columns), append(r.values, values), append(r.args, args...)
+	r.columns = append(r.columns, columns)
+	r.values = append(r.values, values)
+	r.args = append(r.args, args...)
 }
 
 // insert returns the start of the statement. The columns kind, args and unique_key come last.
@@ -176,7 +178,9 @@ func (s Inserts) insertOne(ctx context.Context, j NewJob) (id int64, err error) 
 		}
 	}
 
-	if _, ok := s.on.(callerTx); (ok || j.inBulk) && s.d == dialect.MySQL && key != "" {
+	_, inCallerTx := s.on.(callerTx)
+	txGoesOn := inCallerTx || j.inBulk
+	if txGoesOn && s.d == dialect.MySQL && key != "" {
 		if may, err := s.mayRewrite(ctx, `nines_jobs`, `unique_key`); err != nil {
 			return 0, err
 		} else if may {
@@ -190,7 +194,8 @@ func (s Inserts) insertOne(ctx context.Context, j NewJob) (id int64, err error) 
 // insertRow inserts a job, or returns sql.ErrNoRows if its unique key is taken.
 func (s Inserts) insertRow(ctx context.Context, j NewJob) (id int64, err error) {
 	r := s.options(&j)
-	query, args := r.insert()+`VALUES `+r.tuple(), append(r.args, j.Kind, j.Args, orNull(s.storedKey(j.UniqueKey)))
+	query := r.insert() + `VALUES ` + r.tuple()
+	args := append(r.args, j.Kind, j.Args, orNull(s.storedKey(j.UniqueKey)))
 	if s.d != dialect.MySQL {
 		if j.UniqueKey != "" {
 			query += unlessKeyTaken

@@ -54,9 +54,12 @@ func (w *bulkWriter) writeKeyed(ctx context.Context, query string, args []any, j
 	var places []int
 	for _, j := range jobs {
 		if len(keys) > 0 && keys[0] == j.kindAndKey() {
-			w.ids, ids, keys = append(w.ids, ids[0]), ids[1:], keys[1:]
+			w.ids = append(w.ids, ids[0])
+			ids = ids[1:]
+			keys = keys[1:]
 		} else {
-			omitted, places = append(omitted, j), append(places, len(w.ids))
+			omitted = append(omitted, j)
+			places = append(places, len(w.ids))
 			w.ids = append(w.ids, 0)
 		}
 	}
@@ -89,7 +92,8 @@ func (w *bulkWriter) resolveKeys(ctx context.Context, omitted []*NewJob, places 
 		if err != nil && !errors.Is(err, ErrDuplicate) {
 			return err
 		}
-		w.ids[places[i]], w.duplicates[places[i]] = id, err != nil
+		w.ids[places[i]] = id
+		w.duplicates[places[i]] = err != nil
 	}
 	return nil
 }

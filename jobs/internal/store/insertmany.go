@@ -72,8 +72,12 @@ type bulkWriter struct {
 }
 
 func (w *bulkWriter) writeRun(ctx context.Context, run []NewJob) error {
-	// A job with an order key must keep its place, which resolveKeys cannot promise.
-	if j := &run[0]; j.UniqueKey != "" && (w.d != dialect.Postgres || j.WhileWaiting || j.UniquePeriod > 0 || j.OrderKey != "") {
+	// Jobs with unique keys share a statement only on PostgreSQL, and only if no option modifies the
+	// key. A job with an order key must keep its place, which resolveKeys cannot promise.
+	j := &run[0]
+	modifiesKey := j.WhileWaiting || j.UniquePeriod > 0
+	keysShareStatement := w.d == dialect.Postgres && !modifiesKey && j.OrderKey == ""
+	if j.UniqueKey != "" && !keysShareStatement {
 		return w.writeSingly(ctx, run)
 	}
 
@@ -97,7 +101,8 @@ func (w *bulkWriter) writeSingly(ctx context.Context, run []NewJob) error {
 		if err != nil && !errors.Is(err, ErrDuplicate) {
 			return err
 		}
-		w.duplicates[len(w.ids)], w.ids = err != nil, append(w.ids, id)
+		w.duplicates[len(w.ids)] = err != nil
+		w.ids = append(w.ids, id)
 	}
 	return nil
 }
@@ -106,7 +111,8 @@ func (w *bulkWriter) writeSingly(ctx context.Context, run []NewJob) error {
 // or sets other columns.
 func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 	r := w.options(&run[0])
-	insert, tuple := r.insert(), r.tuple()
+	insert := r.insert()
+	tuple := r.tuple()
 	shared := r.size()
 
 	for i := range run {
@@ -117,7 +123,8 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 			}
 		}
 		if j := &run[i]; w.keys.add(j) {
-			w.insert, w.tuples = insert, append(w.tuples, tuple)
+			w.insert = insert
+			w.tuples = append(w.tuples, tuple)
 			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(j.UniqueKey))
 			w.size += size
 		}

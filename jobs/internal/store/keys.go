@@ -92,7 +92,8 @@ func (s Keys) admit(ctx context.Context, family string, keys []string,
 			return total, left, err
 		}
 
-		total, left = total+n, append(left, again...)
+		total += n
+		left = append(left, again...)
 	}
 	return total, left, nil
 }
@@ -146,8 +147,9 @@ func perKey[T any](ctx context.Context, s *Store, keys []string, fields func(*T)
 				array.add(key)
 			}
 			// The subquery hides the number of keys from the planner, which might compile the plan.
-			parts, args = []string{`SELECT k.i, h.* FROM unnest(CAST((SELECT CAST(? AS text[])) AS text[]))
-				WITH ORDINALITY k(v, i), LATERAL (` + query(`k.v`) + `) h`}, []any{array.end()}
+			parts = []string{`SELECT k.i, h.* FROM unnest(CAST((SELECT CAST(? AS text[])) AS text[]))
+				WITH ORDINALITY k(v, i), LATERAL (` + query(`k.v`) + `) h`}
+			args = []any{array.end()}
 		} else {
 			for i, key := range chunk {
 				parts = append(parts, `SELECT `+number(i+1)+`, h.* FROM (`+query(s.quote(key))+`) h`)

@@ -117,12 +117,19 @@ func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) er
 		return err
 	}
 
-	// These errors mean that the statement was not sent, unless the caller knows better.
-	var network *net.OpError
-	if !sent && (errors.Is(err, driver.ErrBadConn) || dialect.NotSent(err) || (errors.As(err, &network) && network.Op == "dial")) {
+	if !sent && failedBeforeSending(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+}
+
+// failedBeforeSending reports whether err claims that its statement was not sent.
+func failedBeforeSending(err error) bool {
+	if errors.Is(err, driver.ErrBadConn) || dialect.NotSent(err) {
+		return true
+	}
+	var network *net.OpError
+	return errors.As(err, &network) && network.Op == "dial"
 }
 
 // refused reports whether err is a response that shows that a write had no effect. A session can be

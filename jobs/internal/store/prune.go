@@ -72,14 +72,16 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 		func(rows *sql.Rows) error {
 			var id, doneUS int64
 			err := rows.Scan(&id, &doneUS)
-			ids, oldest = append(ids, id), min(oldest, doneUS)
+			ids = append(ids, id)
+			oldest = min(oldest, doneUS)
 			return err
 		})
 	if err != nil {
 		return false, err
 	}
 
-	r.fromUS, more = oldest, more && len(ids) < pruneBatch
+	r.fromUS = oldest
+	more = more && len(ids) < pruneBatch
 	if more {
 		r.fromUS = cutoff // a job that cannot be deleted yet must not hold up the later pages
 	}

@@ -41,7 +41,7 @@ func (w *window) room(now int64) int {
 func (w *window) add(at int64, n int) {
 	slice := w.interval/rateSlices + 1
 	if last := len(w.log) - 1; last >= 0 && w.log[last].At/slice == at/slice {
-		n = n + w.log[last].N
+		n += w.log[last].N
 		w.log = w.log[:last]
 	}
 	w.log = append(w.log, starts{at, n})
@@ -105,7 +105,8 @@ func (s Claims) claimAtRate(ctx context.Context, c Claim) (jobs []Claimed, wait 
 	var windows []*window
 	for _, w := range []*window{queue, tenant} {
 		if w.most > 0 { // a limit may just have been removed
-			windows, c.Limit = append(windows, w), min(c.Limit, w.room(now))
+			windows = append(windows, w)
+			c.Limit = min(c.Limit, w.room(now))
 		}
 	}
 

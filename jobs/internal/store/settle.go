@@ -59,7 +59,9 @@ func (s Events) Settle(ctx context.Context, c Changes) (n int, deferred bool, er
 		if err != nil {
 			return n, false, err
 		}
-		n, c.Orders, left.Ended = n+r.links, append(c.Orders, r.orders...), append(left.Ended, r.left...)
+		n += r.links
+		c.Orders = append(c.Orders, r.orders...)
+		left.Ended = append(left.Ended, r.left...)
 	}
 
 	m, orders, orderErr := s.Keys().admitOrdered(ctx, c.Orders)

@@ -18,7 +18,9 @@ type Floor struct{ Priority, RunUS, ID int64 }
 // the priority at which the range ends.
 func floorRanges(floors []Floor) (c [4][]int64) {
 	for _, f := range append([]Floor{{Priority: math.MinInt32}}, floors...) {
-		c[0], c[1], c[2] = append(c[0], f.Priority), append(c[1], f.RunUS), append(c[2], f.ID)
+		c[0] = append(c[0], f.Priority)
+		c[1] = append(c[1], f.RunUS)
+		c[2] = append(c[2], f.ID)
 	}
 	c[3] = append(c[0][1:len(c[0]):len(c[0])], math.MaxInt32)
 	return c

@@ -37,7 +37,10 @@ func (s *Store) acrossSwitchover(ctx context.Context, transact func() error) err
 // It reports whether a master may be available. The role need not be allowed to make that write.
 func (s *Store) awaitMaster(ctx context.Context) bool {
 	_, err := s.db.ExecContext(ctx, `UPDATE nines_jobs SET note=note WHERE 1=0`)
-	return ctx.Err() == nil && (err == nil || (s.refused(ctx, err) && !s.demoted(err)))
+	if ctx.Err() != nil {
+		return false
+	}
+	return err == nil || (s.refused(ctx, err) && !s.demoted(err))
 }
 
 // demoted reports whether a write had no effect because the server is read-only.

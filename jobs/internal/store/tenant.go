@@ -87,11 +87,16 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 	add := func(t Turn) {
 		whole = whole || seen[t.Tenant]
 		if !whole {
-			seen[t.Tenant], turns = true, append(turns, t)
+			seen[t.Tenant] = true
+			turns = append(turns, t)
 		}
 	}
 
-	for began := time.Now(); len(turns) < n && !whole && (turns == nil || time.Since(began) < timeout); {
+	for began := time.Now(); len(turns) < n && !whole; {
+		if turns != nil && time.Since(began) >= timeout {
+			break
+		}
+
 		subqueues, end, err := s.subqueuesBetween(ctx, after, high, kinds)
 		if err != nil {
 			return nil, false, err
@@ -122,7 +127,8 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 
 // TurnsOf is Turns for the given tenants.
 func (s Tenants) TurnsOf(ctx context.Context, queue string, tenants []string, kinds []Kind) ([]Turn, error) {
-	turns, subqueues := make([]Turn, len(tenants)), make([]string, len(tenants))
+	turns := make([]Turn, len(tenants))
+	subqueues := make([]string, len(tenants))
 	for i, tenant := range tenants {
 		subqueues[i] = s.subqueue(queue, tenant)
 	}
@@ -163,7 +169,7 @@ func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (ten
 			tenants = append(tenants, tenant)
 		}
 		newest = max(newest, id)
-		jobs = jobs + n
+		jobs += n
 		return err
 	})
 	return tenants, newest, jobs < page, err
@@ -244,7 +250,8 @@ func (s Tenants) addRates(ctx context.Context, turns []Turn) error {
 	windows, now, err := s.tenantWindows(ctx, tenants)
 	for i, t := range turns {
 		if w := windows[t.Tenant]; w != nil && w.most > 0 {
-			turns[i].Limited, turns[i].Wait = true, w.wait(now)
+			turns[i].Limited = true
+			turns[i].Wait = w.wait(now)
 		}
 	}
 	return err
@@ -255,7 +262,8 @@ func (s Tenants) tenantWindows(ctx context.Context, tenants []string) (all map[s
 	all = map[string]*window{AllTenants: {}}
 	names := []string{s.quote(AllTenants)}
 	for _, tenant := range tenants {
-		all[tenant], names = &window{}, append(names, s.quote(s.storedKey(tenant)))
+		all[tenant] = &window{}
+		names = append(names, s.quote(s.storedKey(tenant)))
 	}
 
 	err = s.each(ctx, `SELECT name, rate_max, rate_us, rate_log, {start} FROM nines_job_tenants
@@ -272,7 +280,8 @@ func (s Tenants) tenantWindows(ctx context.Context, tenants []string) (all map[s
 	// A tenant without a limit of its own has that of AllTenants.
 	for _, w := range all {
 		if w.most == 0 {
-			w.most, w.interval = all[AllTenants].most, all[AllTenants].interval
+			w.most = all[AllTenants].most
+			w.interval = all[AllTenants].interval
 		}
 	}
 	return all, now, err

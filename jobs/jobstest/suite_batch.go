@@ -13,12 +13,14 @@ import (
 )
 
 func enqueueAll(t *testing.T, f *fixture) {
-	s, ctx := f.sim(nil, nil), t.Context()
+	s := f.sim(nil, nil)
+	ctx := t.Context()
 	all := make([]jobs.EnqueueRequest, 600)
 	for i := range all {
 		all[i] = jobs.EnqueueRequest{Args: other{V: i}, Options: jobs.EnqueueOptions{Priority: max(i-549, 0)}}
 		if i > 580 {
-			all[i].Options.OrderKey, all[i].Options.RunAt = fmt.Sprint(i%2), start.Add(time.Hour)
+			all[i].Options.OrderKey = fmt.Sprint(i % 2)
+			all[i].Options.RunAt = start.Add(time.Hour)
 		}
 	}
 
@@ -58,7 +60,8 @@ func (f *fixture) progress(s *Sim, batch int64) jobs.BatchInfo {
 }
 
 func batch(t *testing.T, f *fixture) {
-	s, ctx := f.newSim(start, &jobs.Config{Keep: time.Minute}), t.Context()
+	s := f.newSim(start, &jobs.Config{Keep: time.Minute})
+	ctx := t.Context()
 	var seen []jobs.BatchInfo
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		switch job.Args.Do {
@@ -83,7 +86,8 @@ func batch(t *testing.T, f *fixture) {
 	require.NoError(t, err)
 	_, err = s.Runner.EnqueueTx(ctx, tx, task{Do: "grow"}, in)
 	require.NoError(t, errors.Join(err, tx.Commit()))
-	cancelled, deleted := f.enqueue(s, other{}, in), f.enqueue(s, other{}, in)
+	cancelled := f.enqueue(s, other{}, in)
+	deleted := f.enqueue(s, other{}, in)
 	require.NoError(t, errors.Join(s.Runner.CloseBatch(ctx, id), s.Runner.CloseBatch(ctx, id)))
 	require.Len(t, s.Tick(), 1)
 	require.Len(t, s.Jobs(jobs.Filter{Batch: id}), 8)
@@ -100,7 +104,8 @@ func batch(t *testing.T, f *fixture) {
 }
 
 func batchControl(t *testing.T, f *fixture) {
-	s, ctx := f.sim(nil, nil), t.Context()
+	s := f.sim(nil, nil)
+	ctx := t.Context()
 	outer := f.openBatch(s, &jobs.EnqueueOptions{Priority: -2})
 	inner := f.openBatch(s, &jobs.EnqueueOptions{Batch: outer, Priority: -1})
 	early := f.enqueue(s, task{}, &jobs.EnqueueOptions{Batch: inner})

@@ -13,7 +13,9 @@ import (
 )
 
 func bulk(t *testing.T, f *fixture) {
-	ctx, s, db := t.Context(), f.sim(nil, nil), f.handle()
+	ctx := t.Context()
+	s := f.sim(nil, nil)
+	db := f.handle()
 	r := s.Runner
 	count := func(n int, err error) int {
 		t.Helper()
@@ -74,7 +76,8 @@ func bulk(t *testing.T, f *fixture) {
 }
 
 func waitForJob(t *testing.T, f *fixture) {
-	s, client := f.sim(nil, nil), f.sim(&jobs.Config{Poll: 20 * time.Millisecond}, nil).Runner
+	s := f.sim(nil, nil)
+	client := f.sim(&jobs.Config{Poll: 20 * time.Millisecond}, nil).Runner
 	job := s.Do(task{Do: "fail"}, &jobs.EnqueueOptions{MaxAttempts: 2})
 	_, err := client.Wait(t.Context(), job.ID+1)
 	require.ErrorIs(t, err, jobs.ErrNotFound)

@@ -17,7 +17,8 @@ import (
 // second node ran.
 func (f *fixture) beside(cfg *jobs.Config, enqueue func(s *Sim)) (first, second []jobs.Info) {
 	f.t.Helper()
-	s, other := f.newSim(start, cfg), f.sim(cfg, nil)
+	s := f.newSim(start, cfg)
+	other := f.sim(cfg, nil)
 	inside := false
 	require.NoError(f.t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		if !inside {
@@ -107,7 +108,8 @@ func clusterLimits(t *testing.T, f *fixture) {
 }
 
 func cancel(t *testing.T, f *fixture) {
-	a, b := f.newSim(start, nil), f.sim(nil, nil)
+	a := f.newSim(start, nil)
+	b := f.sim(nil, nil)
 	require.NoError(t, jobs.AddWorker(a.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		require.NoError(t, b.Runner.Cancel(ctx, job.ID)) // on another node
 		if job.Args.Do == "" {

@@ -45,7 +45,8 @@ func uniqueWhileWaiting(t *testing.T, f *fixture) {
 }
 
 func debounce(t *testing.T, f *fixture) {
-	s, ctx := f.sim(nil, &jobs.WorkerOptions{Backoff: time.Hour}), t.Context()
+	s := f.sim(nil, &jobs.WorkerOptions{Backoff: time.Hour})
+	ctx := t.Context()
 	for _, opts := range []jobs.EnqueueOptions{{}, {OrderKey: "o"}, {LimitKey: "l"}} {
 		opts.UniqueKey = "k"
 		opts.Debounce = time.Minute

@@ -29,7 +29,8 @@ func (f *fixture) remove(s *Sim, ids ...int64) {
 }
 
 func dependenciesAfterCleanup(t *testing.T, f *fixture) {
-	s, ctx := f.sim(&jobs.Config{Keep: time.Hour}, nil), t.Context()
+	s := f.sim(&jobs.Config{Keep: time.Hour}, nil)
+	ctx := t.Context()
 	pruned := f.enqueue(s, task{}, nil)
 	deleted := f.enqueue(s, task{Do: "warn"}, &jobs.EnqueueOptions{RunAt: start.Add(50 * time.Minute)})
 	broken := f.enqueue(s, task{}, &jobs.EnqueueOptions{RunAt: start.Add(48 * time.Hour)})
@@ -51,7 +52,8 @@ func dependenciesAfterCleanup(t *testing.T, f *fixture) {
 }
 
 func retryKeepsDependencies(t *testing.T, f *fixture) {
-	s, ctx := f.sim(nil, nil), t.Context()
+	s := f.sim(nil, nil)
+	ctx := t.Context()
 	first := f.enqueue(s, task{}, nil)
 	second := f.enqueue(s, task{}, &jobs.EnqueueOptions{After: jobs.After(first), Priority: -1})
 	third := f.enqueue(s, task{Do: "discard"}, &jobs.EnqueueOptions{After: jobs.After(second), Priority: -2, OrderKey: "k"})
@@ -98,7 +100,8 @@ func retryKeepsOverlap(t *testing.T, f *fixture) {
 }
 
 func pausedQueueHoldsNoPlace(t *testing.T, f *fixture) {
-	s, ctx := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, "bulk": 1}}, nil), t.Context()
+	s := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, "bulk": 1}}, nil)
+	ctx := t.Context()
 	bulk := &jobs.EnqueueOptions{Queue: "bulk", LimitKey: "k", Priority: -1}
 	admitted := f.enqueue(s, task{}, bulk)
 	urgent := f.enqueue(s, task{}, &jobs.EnqueueOptions{LimitKey: "k"})
@@ -120,7 +123,8 @@ func pausedQueueHoldsNoPlace(t *testing.T, f *fixture) {
 }
 
 func pauseAll(t *testing.T, f *fixture) {
-	admin, ctx := f.sim(nil, nil).Runner, t.Context()
+	admin := f.sim(nil, nil).Runner
+	ctx := t.Context()
 	require.NoError(t, errors.Join(admin.PauseQueue(ctx, "new", true), admin.PauseQueue(ctx, "*", true)))
 	s := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, "new": 1, "newer": 1}}, nil)
 	for _, queue := range []string{"default", "new", "newer"} {
@@ -138,7 +142,8 @@ func pauseAll(t *testing.T, f *fixture) {
 }
 
 func cancelByKey(t *testing.T, f *fixture) {
-	s, later := f.sim(nil, nil), start.Add(time.Hour)
+	s := f.sim(nil, nil)
+	later := start.Add(time.Hour)
 	for _, c := range []struct {
 		opts   jobs.EnqueueOptions
 		filter jobs.Filter

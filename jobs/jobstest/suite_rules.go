@@ -22,7 +22,8 @@ func idsOf(infos []jobs.Info) (ids []int64) {
 func pauseQueue(t *testing.T, f *fixture) {
 	const odd = `it's\{now}?$1`
 	s := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, odd: 1}}, nil)
-	admin, ctx := f.sim(nil, nil).Runner, t.Context()
+	admin := f.sim(nil, nil).Runner
+	ctx := t.Context()
 	before := f.enqueue(s, task{}, &jobs.EnqueueOptions{Queue: odd})
 
 	require.NoError(t, admin.PauseQueue(ctx, odd, true))
@@ -38,7 +39,9 @@ func pauseQueue(t *testing.T, f *fixture) {
 }
 
 func rateLimit(t *testing.T, f *fixture) {
-	a, b, ctx := f.sim(nil, nil), f.sim(nil, nil), t.Context()
+	a := f.sim(nil, nil)
+	b := f.sim(nil, nil)
+	ctx := t.Context()
 	limit := jobs.RateLimit{Max: 2, Interval: time.Minute}
 	require.NoError(t, a.Runner.SetRateLimit(ctx, "", limit))
 	require.Equal(t, jobs.StateSucceeded, a.Do(task{}, nil).State)
@@ -96,7 +99,8 @@ func orderKey(t *testing.T, f *fixture) {
 }
 
 func dependencies(t *testing.T, f *fixture) {
-	s, ctx := f.sim(&jobs.Config{Keep: time.Minute}, nil), t.Context()
+	s := f.sim(&jobs.Config{Keep: time.Minute}, nil)
+	ctx := t.Context()
 	after := func(ids ...int64) *jobs.EnqueueOptions { return &jobs.EnqueueOptions{After: jobs.After(ids...)} }
 	early := f.enqueue(s, task{Do: "warn"}, nil)
 	late := f.enqueue(s, task{}, &jobs.EnqueueOptions{RunAt: start.Add(time.Hour)})

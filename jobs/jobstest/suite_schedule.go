@@ -283,7 +283,9 @@ func slotsAreUnique(t *testing.T, f *fixture) {
 }
 
 func scheduleUpdates(t *testing.T, f *fixture) {
-	ctx, a, b := t.Context(), f.sim(nil, nil), f.sim(nil, nil)
+	ctx := t.Context()
+	a := f.sim(nil, nil)
+	b := f.sim(nil, nil)
 	f.schedule(a, "s", jobs.Daily("03:00"), nil)
 	a.Tick()
 	require.ErrorContains(t, a.Runner.Schedule("s", jobs.Daily("04:00"), task{}, nil), "registered already")

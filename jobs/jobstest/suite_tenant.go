@@ -64,7 +64,8 @@ func tenantTurns(t *testing.T, f *fixture) {
 }
 
 func tenantRate(t *testing.T, f *fixture) {
-	s, ctx := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, "b": 1}}, nil), t.Context()
+	s := f.sim(&jobs.Config{Queues: map[string]int{"default": 1, "b": 1}}, nil)
+	ctx := t.Context()
 	require.NoError(t, errors.Join(
 		s.Runner.SetTenantRateLimit(ctx, "*", jobs.RateLimit{Max: 1, Interval: time.Minute}),
 		s.Runner.SetTenantRateLimit(ctx, "big ", jobs.RateLimit{Max: 3, Interval: time.Minute})))

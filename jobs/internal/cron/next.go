@@ -11,7 +11,8 @@ func (c *cron) day(t time.Time) bool {
 		return false
 	}
 
-	dom, dow := c.dom&(1<<t.Day()) != 0, c.dow&(1<<t.Weekday()) != 0
+	dom := c.dom&(1<<t.Day()) != 0
+	dow := c.dow&(1<<t.Weekday()) != 0
 	if c.domStar || c.dowStar {
 		return dom && dow
 	}
@@ -32,7 +33,8 @@ func (c *cron) next(t time.Time, loc *time.Location) time.Time {
 	wall := time.Date(local.Year(), local.Month(), local.Day(), local.Hour(), local.Minute(), 0, 0, time.UTC).Add(time.Minute)
 	for {
 		var ok bool
-		if wall, ok = c.match(wall); !ok {
+		wall, ok = c.match(wall)
+		if !ok {
 			return time.Time{}
 		}
 		if due := resolve(wall, loc); due.After(t) {

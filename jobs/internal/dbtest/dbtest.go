@@ -68,7 +68,8 @@ func Get(t testing.TB, engine string) *DB {
 	var db *DB
 	mu.Lock()
 	if free := idle[engine]; len(free) > 0 {
-		db, idle[engine] = free[0], free[1:]
+		db = free[0]
+		idle[engine] = free[1:]
 	}
 	mu.Unlock()
 

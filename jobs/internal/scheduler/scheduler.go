@@ -101,7 +101,8 @@ func (s *Scheduler) Add(e *Entry) bool {
 	if s.entries[e.Name] != nil {
 		return false
 	}
-	s.entries[e.Name], s.pending[e.Name] = e, e
+	s.entries[e.Name] = e
+	s.pending[e.Name] = e
 	return true
 }
 

@@ -96,95 +96,26 @@ func (s Control) selectAmong(ctx context.Context, sel *selection, ids []int64, f
 // results. It waits for locked jobs last, and outside its transactions, so that they delay no other
 // job and it cannot deadlock with a worker.
 func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, ids []int64) (int, error)) (total int, err error) {
-	matching := func(s *Store, ids []int64, and, lock string) ([]int64, error) {
-		if len(ids) == 0 {
-			return nil, nil
-		}
-		return s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+sel.and+
-			` `+and+` ORDER BY id `+lock, sel.args...)
-	}
-
 	keys := KeyWaiter{Pause: 8 * lockedPoll}
 	var callback int64
 	for left := sel.ids; len(left) > 0; {
-		var skipped []int64
 		batches := slices.Collect(slices.Chunk(without(left, []int64{callback}), bulkBatch))
 		if callback != 0 {
 			batches = append(batches, []int64{callback})
 		}
 
+		var skipped []int64
 		for _, batch := range batches {
-			var locked []int64
-			var n int
-			lock := `{lock}`
-			within := s.inTxAcrossSwitchover
-			if batch[0] == callback {
-				lock = `{wait}`
-				within = func(ctx context.Context, fn func(*Store) error) error {
-					return s.Batches().withBatch(ctx, callback, fn)
-				}
-			}
-
-			try := func(tx *Store) (err error) {
-				n = 0
-				locked, err = matching(tx, batch, `AND {key_free}`, lock)
-				if len(locked) > 0 {
-					n, err = fn(tx, locked)
-				}
-				return err
-			}
-
-			err := within(ctx, try)
-			for s.duplicateKey(err) || s.deadlock(err) || s.lockTimeout(err) { // an enqueue raced for a lock
-				if err = sleep(ctx, lockedPoll); err == nil {
-					err = within(ctx, try)
-				}
-			}
+			n, locked, err := s.changeFree(ctx, sel, batch, callback, fn)
+			total += n
 			if err != nil {
 				return total, err
 			}
-
-			total += n
-
-			// The jobs that still match but were not locked here are locked by another transaction.
-			batch = slices.DeleteFunc(batch, func(id int64) bool { return slices.Contains(locked, id) })
-			if batch, err = matching(s.Store, batch, ``, ``); err != nil {
-				return total, err
-			}
-			if sel.ifLocked != nil {
-				handled, err := sel.ifLocked(batch)
-				if err != nil {
-					return total, err
-				}
-				total += len(handled)
-				batch = without(batch, handled)
-			}
-			skipped = append(skipped, batch...)
+			skipped = append(skipped, locked...)
 		}
 
-		// On MySQL the unique key of a skipped job may never be free, so single jobs wait for
-		// theirs.
-		var changed []int64
-		err := keys.Each(s.Store, len(skipped), func(i int) error {
-			n := 0
-			var locked []int64
-			err := s.acrossSwitchover(ctx, func() (err error) {
-				n = 0
-				locked, err = s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
-					free, err = matching(tx, free, ``, ``)
-					if len(free) > 0 {
-						n, err = fn(tx, free)
-					}
-					return err
-				})
-				return err
-			})
-			if err == nil && len(locked) == 0 {
-				total += n
-				changed = append(changed, skipped[i])
-			}
-			return err
-		})
+		n, changed, err := s.changeWaiting(ctx, sel, &keys, skipped, fn)
+		total += n
 		if err != nil {
 			return total, err
 		}
@@ -204,6 +135,96 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		}
 	}
 	return total, nil
+}
+
+// matching returns those of the jobs that still meet the conditions of the selection and those in
+// and. lock is a macro that locks them, or "".
+func (sel selection) matching(ctx context.Context, s *Store, ids []int64, and, lock string) ([]int64, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	return s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+sel.and+
+		` `+and+` ORDER BY id `+lock, sel.args...)
+}
+
+// changeFree is change for the free jobs among ids, in one transaction. It returns the jobs that are
+// left because they are locked. If ids has only the job callback, it waits for that job's lock.
+func (s Control) changeFree(
+	ctx context.Context, sel selection, ids []int64, callback int64, fn func(tx *Store, ids []int64) (int, error),
+) (total int, skipped []int64, err error) {
+	lock := `{lock}`
+	within := s.inTxAcrossSwitchover
+	if ids[0] == callback {
+		lock = `{wait}`
+		within = func(ctx context.Context, fn func(*Store) error) error {
+			return s.Batches().withBatch(ctx, callback, fn)
+		}
+	}
+
+	var free []int64
+	try := func(tx *Store) (err error) {
+		total = 0
+		free, err = sel.matching(ctx, tx, ids, `AND {key_free}`, lock)
+		if len(free) > 0 {
+			total, err = fn(tx, free)
+		}
+		return err
+	}
+
+	err = within(ctx, try)
+	for s.duplicateKey(err) || s.deadlock(err) || s.lockTimeout(err) { // an enqueue raced for a lock
+		if err = sleep(ctx, lockedPoll); err == nil {
+			err = within(ctx, try)
+		}
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+
+	// The other jobs that still match are locked by another transaction.
+	skipped = slices.DeleteFunc(ids, func(id int64) bool { return slices.Contains(free, id) })
+	if skipped, err = sel.matching(ctx, s.Store, skipped, ``, ``); err != nil {
+		return total, nil, err
+	}
+	if sel.ifLocked == nil {
+		return total, skipped, nil
+	}
+
+	handled, err := sel.ifLocked(skipped)
+	if err != nil {
+		return total, nil, err
+	}
+	return total + len(handled), without(skipped, handled), nil
+}
+
+// changeWaiting is change for some of the jobs that changeFree has skipped, and also returns the
+// jobs that it is done with. On MySQL their unique keys may never be free, so single jobs wait for
+// theirs.
+func (s Control) changeWaiting(
+	ctx context.Context, sel selection, keys *KeyWaiter, skipped []int64, fn func(tx *Store, ids []int64) (int, error),
+) (total int, changed []int64, err error) {
+	err = keys.Each(s.Store, len(skipped), func(i int) error {
+		n := 0
+		var locked []int64
+		err := s.acrossSwitchover(ctx, func() (err error) {
+			n = 0
+			locked, err = s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
+				free, err = sel.matching(ctx, tx, free, ``, ``)
+				if len(free) > 0 {
+					n, err = fn(tx, free)
+				}
+				return err
+			})
+			return err
+		})
+
+		if err == nil && len(locked) == 0 {
+			total += n
+			changed = append(changed, skipped[i])
+		}
+		return err
+	})
+	return total, changed, err
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

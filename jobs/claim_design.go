@@ -9,8 +9,8 @@ package jobs
 //
 // # Terms
 //
-//   - A claim is one call of store.Claims.Claim. It makes ready jobs of one queue running, with this
-//     process as their owner.
+//   - A claim is one call of store.Claims.Claim. It makes ready jobs of one queue running, with
+//     this process as their owner.
 //   - A round is one call of claimer.round. It returns the time until the next one, and a wake-up
 //     ends that wait early.
 //   - A queue is open if it has a free worker, is not paused, is not throttled, and has a kind that
@@ -34,15 +34,15 @@ package jobs
 //  2. The lease. Without it the claimer claims nothing, because other nodes may take its jobs.
 //  3. Handoff. If the database refuses the workers' pool, the claimer finds the healthy peers. All
 //     later steps leave out the kinds that those can run.
-//  4. Isolation. If a suspect is due, the claimer pauses, starts the suspect alone, and pauses again.
-//     No other job is claimed meanwhile, not even a call.
+//  4. Isolation. If a suspect is due, the claimer pauses, starts the suspect alone, and pauses
+//     again. No other job is claimed meanwhile, not even a call.
 //  5. Bypass. If the default queue is behind, the claimer searches for calls and claims them first.
 //     If a call may be waiting for a worker or a limit of that queue, step 6 skips the queue, so
 //     that the call gets the next start.
 //  6. The pass. Each open queue gets claims for its free workers, up to claimBatch, in equal shares
 //     of its tenants. A round that runs out of time leaves the other queues to the next one.
-//  7. The next round. The claimer records whether there is a backlog. It waits for the shortest time
-//     that a policy needs, and for at most Config.Poll.
+//  7. The next round. The claimer records whether there is a backlog. It waits for the shortest
+//     time that a policy needs, and for at most Config.Poll.
 //
 // Two further policies only make step 6 cheaper. A tenant scan remembers which tenants cannot run,
 // and floors skip the dead index entries that an old snapshot keeps. Both can hide a ready job, so

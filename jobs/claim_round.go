@@ -151,7 +151,8 @@ func (c *claimer) visitQueue(ctx context.Context, pass *queuePass, queue string)
 		r.floors.used = false
 	}
 
-	// If the queue may have both a free worker and a ready job left, the next round follows at once.
+	// If the queue may have both a free worker and a ready job left, the next round follows at
+	// once.
 	batchWasFull := n == claimBatch && free > n
 	workersStillFree := n == free && c.usedDedicated
 	if r.more || batchWasFull || workersStillFree {

@@ -56,8 +56,7 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 	}
 	r.probedAt = time.Now()
 
-	// The queue has its first tenant in this process, so the rotation continues at the stored
-	// place.
+	// This process sees its first tenant in the queue, so it continues at the stored place.
 	if !r.resumed && len(turns) > 1 {
 		if r.last, err = c.store.Tenants().LastTurn(ctx, queue); err != nil {
 			return 0, err

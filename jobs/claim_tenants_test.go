@@ -175,7 +175,8 @@ func TestOneClaimServesSeveralTenants(t *testing.T) {
 	})
 }
 
-// No queue is served during a tenant scan, so it must not take as long as a distant database makes it.
+// No queue is served during a tenant scan, so it must not take as long as a distant database makes
+// it.
 func TestSlowCensusIsCutShort(t *testing.T) {
 	b := server(t)
 	var counting atomic.Bool

@@ -45,8 +45,8 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 		return turns, whole, err
 	}
 
-	// There are more tenants. A scan of all is worth its cost only if at most a quarter of these can
-	// run.
+	// There are more tenants. A scan of all is worth its cost only if at most a quarter of these
+	// can run.
 	manyCanRun := 4*countOpen(turns) > len(turns)
 	if manyCanRun || time.Now().Before(s.next) {
 		return turns, false, nil

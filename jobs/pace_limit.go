@@ -33,8 +33,8 @@ func (l *concurrencyLimit) reset(procs int) {
 
 // adjust sets the size from a measurement of the delay, during which the given number of jobs ran.
 func (l *concurrencyLimit) adjust(running int, sample cpulag.Turn, now time.Time) {
-	// If these jobs cannot have caused the delay, it is the process's own. Otherwise a short delay
-	// can only lower the estimate of that.
+	// If too few of these jobs compute to explain the delay, it is the process's own. Otherwise a
+	// short delay can only lower the estimate of that.
 	few := running <= sample.Procs
 	tooFewToCauseIt := sample.Took > 2*sample.LongestBehind(running)
 	switch {
@@ -67,8 +67,8 @@ func (l *concurrencyLimit) adjust(running int, sample cpulag.Turn, now time.Time
 		l.step = sample.Procs // A container's quota makes some measurements short by chance.
 	}
 
-	// Each measurement takes long in a busy process, so it grows in larger steps. The further jobs
-	// would raise its delay by at most half even if they all computed.
+	// Each measurement takes long in a busy process, so the limit grows in larger steps. The
+	// further jobs would raise the delay by at most half even if they all computed.
 	harmless := int(l.base / (2 * sample.LongestBehind(1)))
 	if size := min(affordable, running+l.step+harmless); size > l.size {
 		l.step = max(sample.Procs, min(2*(size-running), size))

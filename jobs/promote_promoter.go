@@ -174,7 +174,8 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 		}
 	}
 
-	// A job that a dependency or an order key has released may still wait for its time or its limit.
+	// A job that a dependency or an order key has released may still wait for its time or its
+	// limit.
 	mayStillWait := n > 0 && len(c.Ended)+len(c.Orders) > 0
 	switch {
 	case deferred || err != nil || mayStillWait:

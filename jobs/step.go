@@ -129,8 +129,8 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 	return r.findNextWork(ctx, c, res)
 }
 
-// findNextWork sets res.Next to the earliest of a slot, a delayed job, the end of a rate limit's wait
-// and a failure to report.
+// findNextWork sets res.Next to the earliest of a slot, a delayed job, the end of a rate limit's
+// wait and a failure to report.
 func (r *Runner) findNextWork(ctx context.Context, c *claimer, res *StepResult) error {
 	slot, now, err := r.store.Schedules().NextSlot(ctx)
 	next := min(cmp.Or(slot, store.Never), r.promoter.last.NextUS)

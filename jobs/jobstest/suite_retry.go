@@ -144,6 +144,7 @@ func pauseAll(t *testing.T, f *fixture) {
 func cancelByKey(t *testing.T, f *fixture) {
 	s := f.sim(nil, nil)
 	later := start.Add(time.Hour)
+
 	for _, c := range []struct {
 		opts   jobs.EnqueueOptions
 		filter jobs.Filter

@@ -147,8 +147,8 @@ func (sel selection) matching(ctx context.Context, s *Store, ids []int64, and, l
 		` `+and+` ORDER BY id `+lock, sel.args...)
 }
 
-// changeFree is change for the free jobs among ids, in one transaction. It returns the jobs that are
-// left because they are locked. If ids has only the job callback, it waits for that job's lock.
+// changeFree is change for the free jobs among ids, in one transaction. It returns the jobs that
+// are left because they are locked. If ids has only the job callback, it waits for that job's lock.
 func (s Control) changeFree(
 	ctx context.Context, sel selection, ids []int64, callback int64, fn func(tx *Store, ids []int64) (int, error),
 ) (total int, skipped []int64, err error) {

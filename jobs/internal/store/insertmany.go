@@ -72,8 +72,8 @@ type bulkWriter struct {
 }
 
 func (w *bulkWriter) writeRun(ctx context.Context, run []NewJob) error {
-	// Jobs with unique keys share a statement only on PostgreSQL, and only if no option modifies the
-	// key. A job with an order key must keep its place, which resolveKeys cannot promise.
+	// Jobs with unique keys share a statement only on PostgreSQL, and only if no option modifies
+	// the key. A job with an order key must keep its place, which resolveKeys cannot promise.
 	j := &run[0]
 	modifiesKey := j.WhileWaiting || j.UniquePeriod > 0
 	keysShareStatement := w.d == dialect.Postgres && !modifiesKey && j.OrderKey == ""

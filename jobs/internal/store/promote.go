@@ -125,15 +125,16 @@ func (s Promotions) lockDue(ctx context.Context, hold string, now int64, nextSea
 	return append(due, others...), err
 }
 
-// Promote makes a batch of the jobs ready that were due at now and have no hold. It returns how many
-// jobs it changed and whether more may be due. The caller keeps nextSearch for lockDue.
+// Promote makes a batch of the jobs ready that were due at now and have no hold. It returns how
+// many jobs it changed and whether more may be due. The caller keeps nextSearch for lockDue.
 func (s Promotions) Promote(ctx context.Context, now int64, nextSearch *time.Time) (n int, more bool, err error) {
 	return s.promote(ctx, func(tx Promotions) ([]dueJob, error) {
 		return tx.lockDue(ctx, `{no_hold}`, now, nextSearch)
 	})
 }
 
-// PromoteSlots is Promote for the jobs that are held ForSlot. It waits for locks on their schedules.
+// PromoteSlots is Promote for the jobs that are held ForSlot. It waits for locks on their
+// schedules.
 func (s Promotions) PromoteSlots(ctx context.Context, now int64, nextSearch *time.Time) (n int, more bool, err error) {
 	side := connbudget.SideWork(ctx)
 	schedules, err := collect(side, s, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
@@ -142,7 +143,9 @@ func (s Promotions) PromoteSlots(ctx context.Context, now int64, nextSearch *tim
 	}
 	schedules = distinct(schedules)
 
-	// The transaction takes turns with the scheduler's, so a lock on one schedule is awaited first.
+	// The transaction below is mixed work, as the scheduler's are, and only one of those runs at a
+	// time. A lock on a schedule is therefore awaited first, so that it does not stop the
+	// scheduler.
 	err = s.readCommitted(side, func(s *Store) error {
 		_, err := s.Promotions().lockSchedules(side, schedules)
 		return err

@@ -14,7 +14,7 @@ var (
 	codeSpan    = regexp.MustCompile("`[^`\n]*`")
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
-	mention     = regexp.MustCompile(`\bdocs/[\w-]+\.md\b`)
+	mention     = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
 )
 
 // anchors returns the anchors that GitHub gives to the headings of a page.

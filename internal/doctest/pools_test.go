@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// These bounds follow from "Connections" in docs/ha.md. The largest pool lets three nodes with
+// These bounds follow from docs/reference/connections.md. The largest pool lets three nodes with
 // routers and a fourth in a deploy fit PostgreSQL's default, with ten connections to spare.
 const (
 	smallestPool = 8

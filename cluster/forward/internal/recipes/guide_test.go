@@ -10,6 +10,7 @@ import (
 
 func TestGuideShowsTheTestedCode(t *testing.T) {
 	guide := string(must(os.ReadFile("../../../../docs/stateful-servers.md")))
+	guide += string(must(os.ReadFile("../../../../docs/reference/stateful-servers.md")))
 	for _, file := range []string{
 		"sessions.go", "cookies.go", "agents.go", "owners.go", "ticker.go", "tagged.go", "takeover.go", "loops.go",
 	} {

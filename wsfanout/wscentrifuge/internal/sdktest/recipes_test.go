@@ -63,7 +63,7 @@ func publishAPI(hub *wsfanout.Hub, apiKey string) http.HandlerFunc {
 }
 
 func TestGuideHasTheRecipes(t *testing.T) {
-	guide, err := os.ReadFile("../../../../docs/wsfanout.md")
+	guide, err := os.ReadFile("../../../../docs/reference/wsfanout.md")
 	require.NoError(t, err)
 	source, err := os.ReadFile("recipes_test.go")
 	require.NoError(t, err)

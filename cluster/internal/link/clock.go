@@ -11,6 +11,7 @@ type clockEstimator struct {
 
 type clockSample struct{ rtt, offset time.Duration }
 
+// add records a pong that arrived at the given readings of the local monotonic and wall clocks.
 func (k *clockEstimator) add(p pong, mono, wall int64) {
 	// The difference is negative if the peer's clock was stepped between receiving and sending.
 	rtt := max(0, mono-p.mono-(p.sent-p.received))
@@ -19,6 +20,7 @@ func (k *clockEstimator) add(p pong, mono, wall int64) {
 	k.n++
 }
 
+// best returns the sample with the shortest round trip. ok is false before the first pong.
 func (k *clockEstimator) best() (s clockSample, ok bool) {
 	for i := range min(k.n, len(k.samples)) {
 		if x := k.samples[i]; i == 0 || x.rtt < s.rtt {

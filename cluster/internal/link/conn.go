@@ -35,16 +35,16 @@ type conn struct {
 
 	// Guarded by p.mu.
 	heartbeat
-	ackTimer     *time.Timer
-	idle         bool  // the writer is waiting on wake, and no post is writing in its place
-	idleSince    int64 // when idle was set, by Mesh.mono
-	ackDue       bool
-	pingDue      bool
-	pongDue      bool
-	evict        bool // the writer must send a REFUSE frame and return
+	ackTimer     *time.Timer // calls requestAck, ackDelay after the first unacknowledged frame
+	idle         bool        // the writer is waiting on wake, and no post is writing in its place
+	idleSince    int64       // when idle was set, by Mesh.monotonicNanos
+	ackDue       bool        // the writer must send an ACK
+	pingDue      bool        // the writer must send a PING
+	pongDue      bool        // the writer must send the field pong
+	evict        bool        // the writer must send a REFUSE frame and return
 	pong         pong
 	unackedBytes uint64 // bytes received since the last ACK was sent
-	progressed   bool   // a new frame or an advancing acknowledgement has arrived
+	madeProgress bool   // a new frame or an advancing acknowledgement has arrived
 }
 
 func newConn(p *peer, nc net.Conn, id connID) *conn {
@@ -82,19 +82,23 @@ const readSize = 2 * chunkSize
 // run starts the writer and reads until the connection ends.
 func (c *conn) run() error {
 	var wg sync.WaitGroup
-	var werr error
+	var writeErr error
 	wg.Go(func() {
 		defer c.close()
-		werr = c.writeLoop()
+		writeErr = c.writeLoop()
 	})
+
 	err := c.readLoop()
 	c.close()
 	wg.Wait()
+
 	c.p.connEnded(c)
 	close(c.done)
 	c.p.delivering.Done()
-	if werr != nil && errors.Is(err, net.ErrClosed) {
-		err = werr
+
+	// A writer that fails closes the connection. The reader then sees only net.ErrClosed.
+	if writeErr != nil && errors.Is(err, net.ErrClosed) {
+		err = writeErr
 	}
 	return err
 }
@@ -113,11 +117,13 @@ func (c *conn) finish(evict bool) {
 		c.close()
 		return
 	}
+
 	c.p.mu.Lock()
 	c.evict = true
 	wake := c.wakeLocked()
 	c.p.mu.Unlock()
 	c.signal(wake)
+
 	time.AfterFunc(beatInterval, c.close) // in case the writer is blocked
 }
 
@@ -133,6 +139,7 @@ func (c *conn) readLoop() error {
 	if c.inflate {
 		from = flate.NewReader(c.nc)
 	}
+
 	buf := make([]byte, readSize)
 	have := 0
 	for {
@@ -143,13 +150,16 @@ func (c *conn) readLoop() error {
 			}
 			c.p.reads.Add(1)
 			have += n
-			used, need, ferr := c.handleFrames(buf[:have])
-			if ferr != nil {
-				if _, refused := ferr.(refusal); !refused {
-					c.p.m.log.Error("link: protocol violated, connection ends", "peer", c.p.id, "error", ferr)
+
+			used, need, frameErr := c.handleFrames(buf[:have])
+			if frameErr != nil {
+				if _, refused := frameErr.(refusal); !refused {
+					c.p.m.log.Error("link: protocol violated, connection ends", "peer", c.p.id, "error", frameErr)
 				}
-				return ferr
+				return frameErr
 			}
+
+			// Move the incomplete frame to the front, and make room for the rest of it.
 			have = copy(buf, buf[used:have])
 			if need > len(buf) {
 				buf = append(make([]byte, 0, need), buf[:have]...)[:need]
@@ -168,6 +178,7 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 	p := c.p
 	next := [lanes]uint64{}
 	bytes := [lanes]uint64{}
+
 	// Only this reader changes p.recv, because the previous connection's reader has returned. It
 	// can therefore work on a copy.
 	p.mu.Lock()
@@ -175,6 +186,7 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 		next[l], bytes[l] = p.recv[l].next, p.recv[l].bytes
 	}
 	p.mu.Unlock()
+
 	// batch is a run of adjacent frames of one lane, which are passed on together.
 	var batch struct {
 		lane       Lane
@@ -186,21 +198,23 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 		}
 		batch.start = batch.end
 	}
+
 	begin := bytes
 	for {
-		h, payload, size, ferr := parseFrame(b[used:])
-		if ferr == errIncomplete {
+		h, payload, size, parseErr := parseFrame(b[used:])
+		if parseErr == errIncomplete {
 			need = size
 			break
 		}
-		if ferr != nil {
-			err = ferr
+		if parseErr != nil {
+			err = parseErr
 			break
 		}
 		if h.flags&flagCritical != 0 && !knownType(h.typ) {
 			err = fmt.Errorf("%w: unknown critical type %d", errFormat, h.typ)
 			break
 		}
+
 		if h.flags&flagSequenced == 0 {
 			if err = c.handleUnsequenced(h.typ, payload); err != nil {
 				break
@@ -208,6 +222,7 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 			used += size
 			continue
 		}
+
 		if h.lane >= lanes {
 			err = fmt.Errorf("%w: lane %d", errFormat, h.lane)
 			break
@@ -216,6 +231,8 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 			err = errSequenceGap
 			break
 		}
+
+		// A lower number is a retransmission of a frame that has arrived before.
 		if h.seq == next[h.lane] {
 			if bytes[h.lane]+uint64(size) > p.in[h.lane].granted.Load() {
 				err = errCredit
@@ -223,6 +240,7 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 			}
 			next[h.lane]++
 			bytes[h.lane] += uint64(size)
+
 			if batch.lane != h.lane || batch.end != used {
 				flush()
 				batch.lane = h.lane
@@ -232,6 +250,7 @@ func (c *conn) handleFrames(b []byte) (used, need int, err error) {
 		}
 		used += size
 	}
+
 	flush()
 	c.recordReceived(next, bytes, begin)
 	return used, need, err
@@ -243,6 +262,7 @@ func (c *conn) recordReceived(next, bytes, begin [lanes]uint64) {
 	if bytes == begin {
 		return
 	}
+
 	p := c.p
 	p.mu.Lock()
 	if c.ackTimer == nil {
@@ -250,14 +270,16 @@ func (c *conn) recordReceived(next, bytes, begin [lanes]uint64) {
 	} else if c.unackedBytes == 0 {
 		c.ackTimer.Reset(ackDelay)
 	}
+
 	for l := range next {
 		p.recv[l].next, p.recv[l].bytes = next[l], bytes[l]
 		c.unackedBytes += bytes[l] - begin[l]
 	}
-	c.progressed = true
+	c.madeProgress = true
 	if c.unackedBytes >= ackBytes {
 		c.ackDue = true
 	}
+
 	wake := c.ackDue && c.wakeLocked()
 	p.mu.Unlock()
 	c.signal(wake)
@@ -276,6 +298,7 @@ func (c *conn) handleUnsequenced(typ frameType, payload []byte) error {
 		if err != nil {
 			return err
 		}
+
 		p.mu.Lock()
 		if p.finished.Load() {
 			p.mu.Unlock()
@@ -283,30 +306,35 @@ func (c *conn) handleUnsequenced(typ frameType, payload []byte) error {
 		}
 		if p.applyAckLocked(ps) {
 			c.respondedLocked()
-			c.progressed = true
+			c.madeProgress = true
 		}
 		wake := c.idle && p.sendableLocked() && c.wakeLocked()
 		p.mu.Unlock()
 		c.signal(wake)
+
 	case typePing:
 		in, err := parsePing(payload)
 		if err != nil {
 			return err
 		}
+
 		p.mu.Lock()
 		c.pong = pong{ping: in, received: time.Now().UnixNano()}
 		c.pongDue = true
 		wake := c.wakeLocked()
 		p.mu.Unlock()
 		c.signal(wake)
+
 	case typePong:
 		in, err := parsePong(payload)
 		if err != nil {
 			return err
 		}
-		mono, wall := p.m.mono(), time.Now().UnixNano()
+
+		mono, wall := p.m.monotonicNanos(), time.Now().UnixNano()
 		p.mu.Lock()
 		p.clock.add(in, mono, wall)
+		// A longer round trip needs more bytes in flight for the same rate.
 		if best, _ := p.clock.best(); best.rtt > 0 {
 			for l := range p.out {
 				p.out[l].pace.window = max(minPaceWindow, int(best.rtt.Seconds()*paceRate))
@@ -315,12 +343,14 @@ func (c *conn) handleUnsequenced(typ frameType, payload []byte) error {
 		}
 		c.respondedLocked()
 		p.mu.Unlock()
+
 	case typeRefuse:
 		r := parseRefusal(payload)
 		if r.code == refuseEvicted {
 			p.evictedByPeer()
 		}
 		return r
+
 	case typeHello, typeResume, typeData, typeFirst, typeNext:
 		return errFormat // a handshake frame after the handshake, or data without a sequence
 	}

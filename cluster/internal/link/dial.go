@@ -33,7 +33,7 @@ const (
 	// baseDialBackoff doubles with each failed dial, up to maxDialBackoff.
 	baseDialBackoff = 50 * time.Millisecond
 	maxDialBackoff  = time.Second
-	// stableConnAge is the age from which a connection does not count in peer.shortConns.
+	// stableConnAge is the age from which a connection does not count in peer.shortLivedConns.
 	stableConnAge = time.Second
 	// directTimeout replaces attemptTimeout for direct dials if a relay can be tried next.
 	directTimeout = time.Second
@@ -52,9 +52,9 @@ const (
 	flapUpgradeDelay = time.Minute
 	// databaseUpgradeDelay replaces it for a link through the database, which is costlier to keep.
 	databaseUpgradeDelay = 10 * time.Second
-	// maxShortConns is the number of consecutive short-lived connections that are redialed without
-	// backoff.
-	maxShortConns = 8
+	// maxShortLivedConns is the number of consecutive short-lived connections that are redialed
+	// without backoff.
+	maxShortLivedConns = 8
 )
 
 // dialLoop makes all outgoing connections of the link, until the link is finished. It dials while
@@ -66,18 +66,20 @@ const (
 // direct connection come first, for as long as they fail quickly. The first round begins as soon
 // as the connection is late, because a handshake through the database takes five round trips.
 func (p *peer) dialLoop() {
-	refused := 0
-	failures := 0
+	refused := 0  // consecutive dials that found nothing listening
+	failures := 0 // failed dials since dialNow was last set
 	// dials selects every third dial for the long timeout. Connect does not reset it, or frequent
 	// calls would prevent the long timeout from ever being used.
 	dials := 0
 	timedOut := false // a dial has timed out since the link was last up
+
 	// Relay attempts have their own backoff, because each costs a handshake with another process
 	// and none can succeed if the peer's host is down.
 	var relay struct {
 		backoff time.Duration
 		next    time.Time
 	}
+
 	if p.m.cfg.Self > p.id {
 		select {
 		case <-time.After(higherIDDelay):
@@ -85,7 +87,9 @@ func (p *peer) dialLoop() {
 			return
 		}
 	}
+
 	for {
+		// Take what this round needs from the shared state.
 		p.mu.Lock()
 		needDial := !p.finished.Load() && !p.up && p.handshake == nil && (p.wanted || p.probesLeft > 0)
 		if p.dialNow {
@@ -95,17 +99,21 @@ func (p *peer) dialLoop() {
 			relay.backoff = minRelayBackoff
 			relay.next = time.Time{}
 		}
-		short := p.shortConns
+		shortLivedConns := p.shortLivedConns
 		mustProbe := !p.wanted ||
 			(p.connLost && p.lastVia == "" && !p.deathReported && !timedOut && failures < deathProbes)
 		upgradeDue := p.upgradeTimerLocked()
 		late := p.takeLateLocked() && p.up && p.wanted
 		p.mu.Unlock()
+
+		// The link is still up, but its connection is late. Look for a better one.
 		if late && p.races() {
 			p.m.queueEvent(p.m.cfg.OnLate, p.id)
 			_ = p.dial(longAttemptTimeout, raced) // if the silence lasts, the link goes down and is dialed
 			continue
 		}
+
+		// Sleep until the state changes, or until a relayed link should try the direct route.
 		if !needDial {
 			dials = 0
 			timedOut = false
@@ -122,10 +130,13 @@ func (p *peer) dialLoop() {
 			}
 			continue
 		}
-		if failures == 0 && short > maxShortConns {
+
+		if failures == 0 && shortLivedConns > maxShortLivedConns {
 			// Handshakes succeed, but the connections fail at once. Back off instead of spinning.
-			p.waitToRedial(dialBackoff(short - maxShortConns))
+			p.waitToRedial(dialBackoff(shortLivedConns - maxShortLivedConns))
 		}
+
+		// Choose the route and its timeout, and dial.
 		timeout := attemptTimeout
 		if p.m.cfg.Relay != nil {
 			timeout = directTimeout
@@ -144,6 +155,7 @@ func (p *peer) dialLoop() {
 		} else if p.m.cfg.Stretched {
 			timeout = stretch.Timeout
 		}
+
 		began := time.Now()
 		err := p.dial(timeout, route)
 		timedOut = timedOut || time.Since(began) >= timeout
@@ -151,12 +163,15 @@ func (p *peer) dialLoop() {
 			dials = 0
 			continue
 		}
+
 		failures++
 		if isRefused(err) {
 			refused++
 		} else {
 			refused = 0
 		}
+
+		// The dial has failed. Decide whether the peer is dead, and what to try next.
 		p.mu.Lock()
 		p.probesLeft = max(0, p.probesLeft-1)
 		if p.connLost && refused >= deathRefusals && !p.finished.Load() {
@@ -165,17 +180,20 @@ func (p *peer) dialLoop() {
 			p.m.queueEvent(p.m.cfg.OnDead, p.id)
 		}
 		probing := p.connLost && !p.deathReported && failures < deathProbes
+
 		// After a refusal, first find out whether the peer has died. A crash should not cause relay
 		// handshakes at once. Neither should a process that has just started, and has closed the
 		// connection because all members dial it together.
-		busy := p.stats.connections == 0 && !timedOut
+		mayBeStarting := p.stats.connections == 0 && !timedOut
 		tryRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow &&
-			((refused == 0 && !busy) || failures > deathRefusals)
+			((refused == 0 && !mayBeStarting) || failures > deathRefusals)
 		raceNext := races && route == direct && p.wanted // the probes do not delay the first race
 		p.mu.Unlock()
+
 		if failures == 1 || failures%64 == 0 {
 			p.m.log.Debug("link: dial failed", "peer", p.id, "tries", failures, "error", err)
 		}
+
 		if tryRelay && !time.Now().Before(relay.next) {
 			if err := p.dial(attemptTimeout, relayed); err == nil {
 				continue
@@ -185,6 +203,7 @@ func (p *peer) dialLoop() {
 			relay.next = time.Now().Add(relay.backoff)
 			relay.backoff = min(2*relay.backoff, maxRelayBackoff)
 		}
+
 		if probing || raceNext {
 			p.waitToRedial(probeInterval)
 		} else {
@@ -210,6 +229,7 @@ func (p *peer) upgradeTimerLocked() <-chan time.Time {
 func (p *peer) waitToRedial(d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-timer.C:
@@ -218,9 +238,9 @@ func (p *peer) waitToRedial(d time.Duration) {
 			return
 		case <-p.dialWake:
 			p.mu.Lock()
-			now := p.dialNow || p.up
+			interrupted := p.dialNow || p.up
 			p.mu.Unlock()
-			if now {
+			if interrupted {
 				return
 			}
 		}

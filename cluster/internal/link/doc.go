@@ -62,7 +62,8 @@
 //  3. A link has at most one handshake and one connection at a time. Each side waits for the reader
 //     and writer of its old connection to return before it states its position in a handshake.
 //  4. A session has no gaps. If one side drops its queue, both sides start a new session and report
-//     that to OnLoss. Rule R24 of docs/fanout-internals.md depends on this report.
+//     that to OnLoss. Rule R24 of docs/fanout-internals.md, by which a partition starts a new term
+//     after a link has lost frames, depends on this report.
 //  5. The reader of a connection never waits for a handler. Credit bounds its buffers instead.
 //
 // Mesh.mu is locked before peer.mu, and peer.mu before Mesh.eventMu.
@@ -123,8 +124,8 @@
 //
 // Post copies a payload once, with its header, into the 64 KiB chunks of its lane (outlane.go). The
 // chunks are both the write buffer and the retransmission queue. The connection's writer sends all
-// frames that have accumulated in one write (writer.go). If a TCP connection is idle, PostTopic writes
-// a small frame itself, without waiting for the network.
+// frames that have accumulated in one write (writer.go). If a TCP connection is idle, PostTopic
+// writes a small frame itself, without waiting for the network.
 //
 // The reader appends frames to the buffer of their lane, and the lane's goroutine swaps that buffer
 // for an empty one and calls the handler (inlane.go). If the lane is idle and has a Taker, the

@@ -14,7 +14,7 @@ import (
 // Sizes that the tests need.
 const (
 	ChunkSize  = chunkSize
-	MaxWhole   = maxWhole
+	MaxWhole   = maxUnfragmented
 	HeaderSize = headerSize
 )
 
@@ -31,11 +31,11 @@ func GoldenFrames() []struct {
 	ps := positions{{1, 2}, {3, 4}, {5, 6}}
 	o := newOutLane(Live)
 	o.nextSeq = 0x0102030405060708
-	o.appendWhole(5, [][]byte{[]byte("he"), []byte("llo")})
+	o.appendUnfragmented(5, [][]byte{[]byte("he"), []byte("llo")})
 	data := bytes.Clone(o.chunks[0].buf)
 	p := ping{0x11, 0x22}
 	first := newOutLane(Bulk)
-	cut := fragmenter{remaining: 2 * maxWhole, parts: [][]byte{make([]byte, 2*maxWhole)}}
+	cut := unqueuedPayload{remaining: 2 * maxUnfragmented, parts: [][]byte{make([]byte, 2*maxUnfragmented)}}
 	for first.appendFragment(&cut) {
 	}
 	return []golden{
@@ -117,11 +117,11 @@ func Assemble(b []byte) (payloads [][]byte, err error) {
 func Encode(payloads ...[]byte) []byte {
 	o := newOutLane(Live)
 	for _, p := range payloads {
-		if len(p) <= maxWhole {
-			o.appendWhole(len(p), [][]byte{p})
+		if len(p) <= maxUnfragmented {
+			o.appendUnfragmented(len(p), [][]byte{p})
 			continue
 		}
-		cut := fragmenter{remaining: len(p), parts: [][]byte{p}}
+		cut := unqueuedPayload{remaining: len(p), parts: [][]byte{p}}
 		for o.appendFragment(&cut) {
 		}
 	}
@@ -263,7 +263,7 @@ func (m *Mesh) Ahead(id string, l Lane) uint64 {
 	if o.sendChunk >= len(o.chunks) {
 		return 0
 	}
-	return o.chunks[o.sendChunk].start + uint64(o.sendAt) - o.chunks[0].start
+	return o.chunks[o.sendChunk].start + uint64(o.sendOffset) - o.chunks[0].start
 }
 
 // ResumeByHand starts a handshake with a Mesh as the process id, and returns after the first byte
@@ -337,7 +337,7 @@ func Unanswered(l Lane) uint64 {
 	o := newOutLane(l)
 	o.limit = DefaultWindow
 	for o.end < o.limit {
-		o.appendWhole(maxWhole, nil)
+		o.appendUnfragmented(maxUnfragmented, nil)
 	}
 	o.gather(nil, nil, DefaultWindow)
 	return o.sent

@@ -14,6 +14,7 @@ func (m *Mesh) features() uint64 {
 	if m.cfg.Protocol < 2 {
 		return 0
 	}
+
 	f := uint64(FeatureInflate | FeatureSessions)
 	if m.cfg.Relay != nil {
 		f |= FeatureRelay
@@ -30,6 +31,7 @@ func (m *Mesh) HasFeatures(id string, features uint64) bool {
 	if p == nil {
 		return false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.features&features == features

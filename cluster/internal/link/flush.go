@@ -41,6 +41,7 @@ func (p *peer) flush(ctx context.Context, stalled time.Duration) error {
 	for l := range want {
 		want[l] = p.out[l].nextSeq - 1
 	}
+
 	for lastAck := time.Now(); ; {
 		done := true
 		for l := range want {
@@ -55,11 +56,13 @@ func (p *peer) flush(ctx context.Context, stalled time.Duration) error {
 			}
 			return nil
 		}
+
 		if p.ackSignal == nil {
 			p.ackSignal = make(chan struct{})
 		}
 		acked := p.ackSignal
 		p.mu.Unlock()
+
 		select {
 		case <-acked:
 			lastAck = time.Now()

@@ -15,7 +15,7 @@ import (
 // retained, acknowledged and retransmitted. All other frames have sequence 0.
 const (
 	headerSize = 16
-	maxFrame   = 1 << 20 // largest payload accepted in a frame; senders stay within maxWhole
+	maxFrame   = 1 << 20 // largest payload accepted in a frame; senders stay within maxUnfragmented
 	maxHello   = 4 << 10 // largest value of the length field in a handshake frame
 )
 
@@ -87,6 +87,7 @@ func parseFrame(b []byte) (h header, payload []byte, size int, err error) {
 	if len(b) < size {
 		return h, nil, size, errIncomplete
 	}
+
 	h = header{typ: frameType(b[4]), flags: b[5], lane: Lane(b[6]), seq: binary.BigEndian.Uint64(b[8:])}
 	if sequenced := h.flags&flagSequenced != 0; sequenced != (h.seq != 0) {
 		return h, nil, 0, errFormat
@@ -111,11 +112,13 @@ func readFrame(r io.Reader) (header, []byte, error) {
 	if n < headerSize-4 || n > maxHello {
 		return header{}, nil, errFormat
 	}
+
 	b := make([]byte, 4+n)
 	copy(b, head[:])
 	if _, err := io.ReadFull(r, b[4:]); err != nil {
 		return header{}, nil, err
 	}
+
 	h, payload, _, err := parseFrame(b)
 	return h, payload, err
 }
@@ -130,7 +133,8 @@ type connID struct {
 // hello is the payload of a HELLO frame, which each side sends first. Its field names appear in
 // testdata/frames.txt.
 type hello struct {
-	min, max    uint16 // supported protocol versions
+	min         uint16 // the oldest supported protocol version
+	max         uint16 // the newest one
 	features    uint64 // since version 2
 	number      uint64 // the dial number (see connID); 0 in the acceptor's HELLO
 	last        connID // the sender's most recently established connection
@@ -152,6 +156,7 @@ func (h hello) append(b []byte) []byte {
 	p = binary.BigEndian.AppendUint16(p, h.max)
 	p = binary.BigEndian.AppendUint64(p, h.features)
 	p = binary.BigEndian.AppendUint64(p, h.number)
+
 	dialer := byte(dialerNone)
 	switch {
 	case h.last.number == 0:
@@ -162,6 +167,7 @@ func (h hello) append(b []byte) []byte {
 	}
 	p = append(p, dialer)
 	p = binary.BigEndian.AppendUint64(p, h.last.number)
+
 	p = append(append(p, byte(len(h.id))), h.id...)
 	p = append(append(p, byte(len(h.cluster))), h.cluster...)
 	if h.features&FeatureSessions != 0 {
@@ -180,10 +186,12 @@ func parseHello(p []byte, self string) (h hello, err error) {
 	if len(p) < 2+2+8+8+1+8+1 {
 		return h, errFormat
 	}
+
 	h.min, h.max = binary.BigEndian.Uint16(p), binary.BigEndian.Uint16(p[2:])
 	h.features, h.number = binary.BigEndian.Uint64(p[4:]), binary.BigEndian.Uint64(p[12:])
 	dialer := p[20]
 	h.last.number = binary.BigEndian.Uint64(p[21:])
+
 	p = p[29:]
 	if h.id, p, err = cutString(p); err != nil {
 		return h, err
@@ -197,6 +205,7 @@ func parseHello(p []byte, self string) (h hello, err error) {
 			return h, err
 		}
 	}
+
 	switch {
 	case dialer == dialerSender:
 		h.last.dialer = h.id
@@ -205,6 +214,7 @@ func parseHello(p []byte, self string) (h hello, err error) {
 	default:
 		h.last = connID{}
 	}
+
 	if h.id == "" || h.min > h.max {
 		return h, errFormat
 	}
@@ -234,6 +244,7 @@ func (ps positions) append(b []byte, typ frameType) []byte {
 		binary.BigEndian.PutUint64(p[1+16*i:], at.expect)
 		binary.BigEndian.PutUint64(p[9+16*i:], at.limit)
 	}
+
 	flags := uint8(0)
 	if typ == typeResume {
 		flags = flagCritical

@@ -29,12 +29,12 @@ import (
 // attempt is one handshake, outgoing or accepted. A peer has at most one at a time.
 type attempt struct {
 	began      time.Time
-	included   bool // the peer sent flagIncluded
-	outgoing   bool
-	route      route
+	included   bool             // the peer sent flagIncluded
+	outgoing   bool             // this process has dialed
+	route      route            // of an outgoing attempt
 	grace      <-chan time.Time // if not nil, the HELLO waits for it
 	helloSent  bool             // the dialer's HELLO is sent or about to be; guarded by peer.mu
-	number     uint64
+	number     uint64           // the dial number; see connID
 	once       sync.Once
 	stop       context.CancelFunc
 	done       chan struct{} // closed when the handshake has ended
@@ -80,6 +80,7 @@ func (p *peer) dial(timeout time.Duration, kind route) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	a := &attempt{began: time.Now(), outgoing: true, route: kind, stop: cancel, done: make(chan struct{})}
+
 	p.mu.Lock()
 	if !p.mayDialLocked(kind) {
 		p.mu.Unlock()
@@ -94,6 +95,7 @@ func (p *peer) dial(timeout time.Duration, kind route) error {
 	p.mu.Unlock()
 
 	c, err := p.dialHandshake(ctx, a)
+
 	p.mu.Lock()
 	if p.handshake == a {
 		p.handshake = nil
@@ -101,6 +103,7 @@ func (p *peer) dial(timeout time.Duration, kind route) error {
 	p.recordHandshakeLocked(err)
 	p.mu.Unlock()
 	close(a.done)
+
 	if err != nil {
 		return err
 	}
@@ -122,6 +125,7 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer func() {
 		stop()
@@ -129,6 +133,7 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 			nc.Close()
 		}
 	}()
+
 	if a.grace != nil {
 		select {
 		case <-a.grace:
@@ -136,6 +141,8 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 			return nil, context.Cause(ctx)
 		}
 	}
+
+	// Exchange HELLOs. From here on, this dial can win against a crossing one; see claimHandshake.
 	p.mu.Lock()
 	if a.superseded || p.finished.Load() {
 		p.mu.Unlock()
@@ -148,6 +155,7 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 	if _, err := nc.Write(h.append(nil)); err != nil {
 		return nil, err
 	}
+
 	response, err := p.m.readHello(nc)
 	if err != nil {
 		var r refusal
@@ -162,9 +170,12 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 	if !p.syncSession(response) {
 		return nil, errSessionEnded
 	}
+
 	c := newConn(p, nc, connID{p.m.cfg.Self, a.number})
 	c.via = via
 	c.negotiate(response.features)
+
+	// The peer is alive, so the old connection may go. Exchange RESUMEs.
 	mine, err := p.closeOldConn(a)
 	if err != nil {
 		return nil, err
@@ -176,6 +187,8 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 	if err != nil {
 		return nil, err
 	}
+
+	// If the context has ended first, it has closed nc.
 	if !stop() {
 		return nil, context.Cause(ctx)
 	}
@@ -190,10 +203,11 @@ func (m *Mesh) Accept(nc net.Conn) error { return m.AcceptVia(nc, "") }
 // AcceptVia is like Accept for a connection that the process via relays.
 func (m *Mesh) AcceptVia(nc net.Conn, via string) error {
 	defer nc.Close()
-	if !m.addCaller() {
+	if !m.enterRun() {
 		return ErrClosed
 	}
 	defer m.wg.Done()
+
 	c, err := m.accept(nc, via)
 	if err != nil {
 		return err
@@ -211,6 +225,7 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 	defer stop()
 	untrack := m.closeOnStop(nc)
 	defer untrack()
+
 	h, err := m.readHello(nc)
 	if err != nil {
 		var r refusal
@@ -222,6 +237,7 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 	if h.number == 0 {
 		return nil, errFormat
 	}
+
 	refuse := func(code uint8, text string) error {
 		nc.Write(refusal{code, text}.append(nil))
 		return fmt.Errorf("link: refused %q: %s", h.id, text)
@@ -232,6 +248,8 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 	if h.to != "" && h.to != m.cfg.Self {
 		return nil, refuse(refuseOther, "this address belongs to another process")
 	}
+
+	// If the dialer is in a later session, syncSession replaces p, so look it up again.
 	p := m.getOrAddPeer(h.id)
 	for p != nil && !m.stopping.Load() && !p.syncSession(h) {
 		if h.session < p.session.number { // the dialer adopts this number and dials again
@@ -249,11 +267,14 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 	if p == nil {
 		return nil, refuse(refuseEvicted, "this process was given up")
 	}
+
 	a := &attempt{began: time.Now(), number: h.number, stop: cancel, done: make(chan struct{})}
 	if reason := p.claimHandshake(a, h); reason != "" {
 		return nil, refuse(refuseCrossed, reason)
 	}
+
 	c, err := p.acceptHandshake(nc, via, a, h)
+
 	p.mu.Lock()
 	if p.handshake == a {
 		p.handshake = nil
@@ -262,6 +283,7 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 	p.mu.Unlock()
 	p.wakeDialer()
 	close(a.done)
+
 	if err == nil && !stop() {
 		c.close() // the timeout raced with success and closes nc; the link will reconnect
 	}
@@ -296,6 +318,7 @@ func (p *peer) claimHandshake(a *attempt, h hello) (reason string) {
 			p.mu.Unlock()
 			return "a later dial is under way"
 		}
+
 		other.superseded = true
 		p.handshake = nil
 		p.mu.Unlock()
@@ -307,15 +330,17 @@ func (p *peer) claimHandshake(a *attempt, h hello) (reason string) {
 		}
 		p.mu.Lock()
 	}
+
 	// Refuse a HELLO that is older than the working connection. If this side dialed that
 	// connection, the peer recorded it before it could dial again, so any later HELLO names it as
 	// its last connection. If the peer dialed it, any later HELLO has a higher dial number.
 	if c := p.conn; c != nil && p.up {
-		if mine := c.id.dialer == p.m.cfg.Self; (mine && h.last != c.id) || (!mine && h.number <= c.id.number) {
+		if dialedHere := c.id.dialer == p.m.cfg.Self; (dialedHere && h.last != c.id) || (!dialedHere && h.number <= c.id.number) {
 			p.mu.Unlock()
 			return "crossed"
 		}
 	}
+
 	if p.finished.Load() {
 		p.mu.Unlock()
 		return "given up"
@@ -334,6 +359,7 @@ func (p *peer) acceptHandshake(nc net.Conn, via string, a *attempt, in hello) (*
 	if _, err := nc.Write(h.append(nil)); err != nil {
 		return nil, err
 	}
+
 	theirs, err := a.readResume(nc)
 	if err != nil {
 		return nil, err
@@ -342,6 +368,7 @@ func (p *peer) acceptHandshake(nc net.Conn, via string, a *attempt, in hello) (*
 	if err != nil {
 		return nil, err
 	}
+
 	p.mu.Lock()
 	canResume := p.canResumeLocked(theirs)
 	p.mu.Unlock()
@@ -351,6 +378,7 @@ func (p *peer) acceptHandshake(nc net.Conn, via string, a *attempt, in hello) (*
 	if _, err := nc.Write(p.prepareResume(mine)); err != nil {
 		return nil, err
 	}
+
 	c := newConn(p, nc, connID{p.id, a.number})
 	c.via = via
 	c.negotiate(in.features)
@@ -376,6 +404,7 @@ func (p *peer) prepareResume(mine positions) []byte {
 	p.suspended = false
 	legacy := p.legacy
 	p.mu.Unlock()
+
 	b := mine.append(nil, typeResume)
 	if included := p.m.cfg.Included; included != nil && included(p.id) && !legacy {
 		putHeader(b, header{typ: typeResume, flags: flagCritical | flagIncluded}, positionsSize)
@@ -407,10 +436,12 @@ func (p *peer) closeOldConn(a *attempt) (positions, error) {
 	old := p.conn
 	p.conn = nil // so that connEnded does not count it as lost
 	p.mu.Unlock()
+
 	if old != nil {
 		old.close()
 		<-old.done
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.positionsLocked(), nil
@@ -435,24 +466,29 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 		p.mu.Unlock()
 		return p.refuseResume(c.nc)
 	}
+
 	p.applyAckLocked(theirs)
 	for l := range p.out {
 		p.stats.retransmittedBytes += p.out[l].rewind(theirs[l].expect)
 	}
 	p.stats.connections++
 	p.delivering.Add(1) // until c.run returns
+
 	// This process may have missed the peer's broadcasts if the peer's RESUME lacks flagIncluded,
 	// or if this is the first connection of a session that follows an earlier one.
 	if !a.included || (p.session.number > 0 && p.lastConn.number == 0) {
 		p.reportMissedBroadcasts()
 	}
+
 	c.pingLocked()
 	// Send an ACK at once. Credit that was freed during the handshake had no connection to be sent
 	// on, and a peer without credit sends nothing that would trigger another ACK.
 	c.ackDue = true
+
 	p.conn, p.lastConn = c, c.id
 	p.lastVia = c.via
 	p.features = c.features
+
 	if c.via != "" {
 		p.upgradeAt = time.Now().Add(upgradeInterval)
 		if !p.upgradedAt.IsZero() && time.Since(p.upgradedAt) < flapWindow {
@@ -465,6 +501,7 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	} else if a.route == upgrade {
 		p.upgradedAt = time.Now()
 	}
+
 	p.connLost = false
 	p.deathReported = false
 	p.probesLeft = 0
@@ -479,17 +516,19 @@ func (p *peer) evictedByPeer() { p.m.evict(p, p.m.cfg.OnEvicted) }
 // readHello reads and validates the other side's HELLO. The error is a refusal if the other side
 // sent one, or if its cluster or protocol is incompatible. An acceptor sends that refusal back.
 func (m *Mesh) readHello(nc net.Conn) (hello, error) {
-	hd, payload, err := readFrame(nc)
+	head, payload, err := readFrame(nc)
 	if err != nil {
 		return hello{}, err
 	}
-	switch hd.typ {
+
+	switch head.typ {
 	case typeRefuse:
 		return hello{}, parseRefusal(payload)
 	case typeHello:
 	default:
 		return hello{}, errFormat
 	}
+
 	h, err := parseHello(payload, m.cfg.Self)
 	switch {
 	case err != nil:
@@ -497,8 +536,10 @@ func (m *Mesh) readHello(nc net.Conn) (hello, error) {
 	case h.cluster != m.cfg.Cluster:
 		return h, refusal{refuseOther, fmt.Sprintf("cluster %q is not %q", h.cluster, m.cfg.Cluster)}
 	case h.max < OldestProtocol || h.min > m.cfg.Protocol:
-		return h, refusal{refuseOther, fmt.Sprintf("protocol %d to %d does not meet %d to %d", h.min, h.max, OldestProtocol, m.cfg.Protocol)}
+		return h, refusal{refuseOther, fmt.Sprintf("protocol %d to %d does not meet %d to %d",
+			h.min, h.max, OldestProtocol, m.cfg.Protocol)}
 	}
+
 	if min(h.max, m.cfg.Protocol) < 2 {
 		h.features = 0
 	}
@@ -507,13 +548,14 @@ func (m *Mesh) readHello(nc net.Conn) (hello, error) {
 
 // readResume reads the other side's RESUME and returns its positions.
 func (a *attempt) readResume(nc net.Conn) (positions, error) {
-	hd, payload, err := readFrame(nc)
+	head, payload, err := readFrame(nc)
 	if err != nil {
 		return positions{}, err
 	}
-	switch hd.typ {
+
+	switch head.typ {
 	case typeResume:
-		a.included = hd.flags&flagIncluded != 0
+		a.included = head.flags&flagIncluded != 0
 		return parsePositions(payload)
 	case typeRefuse:
 		return positions{}, parseRefusal(payload)

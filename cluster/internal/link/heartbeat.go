@@ -18,35 +18,39 @@ const (
 
 // heartbeat is the liveness state of a connection.
 type heartbeat struct {
-	reads              uint64 // peer.reads at the last beat
-	awaiting           bool   // a ping has had no response yet
-	late               bool   // it has just become late, and dialLoop has yet to react
-	silent, unanswered int    // beats spent awaiting without a read, and without a response
+	reads      uint64 // peer.reads at the last beat
+	awaiting   bool   // a ping has had no response yet
+	late       bool   // it has just become late, and dialLoop has yet to react
+	silent     int    // beats without a read, while a ping awaits its response
+	unanswered int    // beats since that ping, with or without reads
 }
 
 // runHeartbeats drives the heartbeats of all connections from one timer until ctx ends.
 func (m *Mesh) runHeartbeats(ctx context.Context) {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
-	every := max(1, int(m.cfg.DatabaseBeat/beatInterval))
-	for n := 1; ; n++ {
+
+	beatsPerDatabaseBeat := max(1, int(m.cfg.DatabaseBeat/beatInterval))
+	for beat := 1; ; beat++ {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
+
 		for _, p := range *m.peers.Load() {
 			p.mu.Lock()
 			c := p.conn
-			wake := c != nil && (c.via != ViaDatabase || n%every == 0) &&
-				c.beatLocked(n%relaxedBeats == 0) && c.pingLocked()
+			wake := c != nil && (c.via != ViaDatabase || beat%beatsPerDatabaseBeat == 0) &&
+				c.beatLocked(beat%relaxedBeats == 0) && c.pingLocked()
 			p.mu.Unlock()
 			c.signal(wake)
 		}
 	}
 }
 
-// beatLocked counts one beat and reports whether a ping is due.
+// beatLocked counts one beat and reports whether a ping is due. With force, a ping is due even on a
+// relaxed link that is idle.
 func (c *conn) beatLocked(force bool) bool {
 	p := c.p
 	if c.awaiting && !p.m.cfg.Stretched {
@@ -57,10 +61,13 @@ func (c *conn) beatLocked(force bool) bool {
 		c.reads = reads
 		c.silent = 0
 	}
+
+	// A late connection stays up. If Config.Races allows it, dialLoop tries other routes.
 	if c.silent > 0 && c.silent == c.lateBeatsLocked() && c.via != ViaDatabase {
 		c.late = true
 		p.wakeDialer()
 	}
+
 	limit := silentBeats
 	if c.via == ViaDatabase { // a new handshake would only add to the load of a slow database
 		limit = max(limit, limit/2+int(slack.Of(p.m.cfg.Network)/slack.RoundTrips/beatInterval))
@@ -73,6 +80,7 @@ func (c *conn) beatLocked(force bool) bool {
 	if c.silent >= limit {
 		c.wasSilent.Store(true)
 	}
+
 	return force || !p.relaxed || c.awaiting || p.retainedLocked() > 0
 }
 
@@ -105,6 +113,7 @@ func (c *conn) respondedLocked() {
 	c.late = false
 	c.silent = 0
 	c.unanswered = 0
+
 	c.p.responses++
 	c.p.cancelDialLocked(raced)
 	if c.p.conn == c && !c.p.up {
@@ -120,6 +129,7 @@ func (m *Mesh) Relax(id string, relaxed bool) {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	c := p.conn
 	wake := p.relaxed && !relaxed && c != nil && c.pingLocked()
@@ -134,6 +144,7 @@ func (m *Mesh) Ping(id string) {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	c := p.conn
 	wake := c != nil && c.pingLocked()
@@ -148,6 +159,7 @@ func (m *Mesh) Activity(id string) (reads, responses uint64, overdue bool) {
 	if p == nil {
 		return 0, 0, true
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.reads.Load(), p.responses, p.conn == nil || p.conn.unanswered > 0

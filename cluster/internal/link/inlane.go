@@ -19,7 +19,7 @@ type inLane struct {
 
 	mu     sync.Mutex
 	blocks []*block
-	idle   bool
+	idle   bool // deliverLoop is waiting on wake
 	wake   chan struct{}
 }
 
@@ -53,6 +53,7 @@ func (in *inLane) add(frames []byte) {
 		in.blocks = append(in.blocks, tail)
 	}
 	tail.buf = append(tail.buf, frames...)
+
 	wake := in.idle
 	in.idle = false
 	in.mu.Unlock()
@@ -74,6 +75,7 @@ func (in *inLane) swap(empty []*block, end <-chan struct{}) []*block {
 		}
 		in.idle = true
 		in.mu.Unlock()
+
 		select {
 		case <-in.wake:
 		case <-end:
@@ -100,6 +102,7 @@ func (p *peer) deliverLoop(lane Lane) {
 		if list == nil {
 			return
 		}
+
 		for i, b := range list {
 			list[i] = nil
 			// The reader has validated the frame headers, so an error means that the peer sent
@@ -117,9 +120,11 @@ func (p *peer) deliverLoop(lane Lane) {
 	}
 }
 
+// deliverBlock delivers the payloads that the frames in b complete, and returns their credit.
 func (p *peer) deliverBlock(lane Lane, b []byte) error {
 	in := &p.in[lane]
 	pending := 0 // bytes handled but not yet passed to consume
+
 	// Flush must run after an error too, because the Taker may hold a lock from Take until Flush.
 	defer func() {
 		if in.taker != nil {
@@ -127,16 +132,20 @@ func (p *peer) deliverBlock(lane Lane, b []byte) error {
 		}
 		p.consume(lane, uint64(pending))
 	}()
+
 	for len(b) > 0 && !p.m.stopping.Load() {
 		h, payload, size, err := parseFrame(b)
 		if err != nil {
 			return err
 		}
+
+		// A fragment yields a payload only if it is the last one.
 		if h.typ != typeData || in.fragments.total != 0 {
 			if payload, err = in.fragments.add(h.typ, payload); err != nil {
 				return err
 			}
 		}
+
 		if payload != nil {
 			payload = payload[:len(payload):len(payload)]
 			switch {
@@ -149,6 +158,7 @@ func (p *peer) deliverBlock(lane Lane, b []byte) error {
 				in.fragments.reset()
 			}
 		}
+
 		b = b[size:]
 		pending += size
 		if pending >= consumeStep {
@@ -177,6 +187,7 @@ func (p *peer) deliverOrQueue(lane Lane, frames []byte) {
 		p.consume(lane, uint64(taken))
 		frames = frames[taken:]
 	}
+
 	if len(frames) > 0 {
 		in.add(frames)
 	}
@@ -190,6 +201,7 @@ func (in *inLane) isIdle() bool {
 	return in.idle && len(in.blocks) == 0
 }
 
+// consumeStep is how many bytes deliverBlock handles before it returns their credit.
 const consumeStep = 16 << 10
 
 // consume records n more handled bytes, and requests an ACK if that makes credit due.
@@ -210,7 +222,7 @@ func (p *peer) creditIsDue(lane Lane) bool {
 // reassembler joins the fragments of a large payload. Its state survives reconnections.
 type reassembler struct {
 	buf   []byte
-	total int
+	total int // the size of the whole payload, or 0 between payloads
 }
 
 var errFragment = errors.New("fragment out of place")
@@ -223,6 +235,7 @@ func (a *reassembler) add(typ frameType, payload []byte) ([]byte, error) {
 			return nil, errFragment
 		}
 		return payload[:len(payload):len(payload)], nil
+
 	case typeFirst:
 		if a.total != 0 || len(payload) < 4 {
 			return nil, errFragment
@@ -234,6 +247,7 @@ func (a *reassembler) add(typ frameType, payload []byte) ([]byte, error) {
 		a.total = int(n)
 		a.buf = append(make([]byte, 0, a.total), payload[4:]...)
 		return nil, nil
+
 	case typeNext:
 		if a.total == 0 || len(payload) == 0 || len(a.buf)+len(payload) > a.total {
 			return nil, errFragment

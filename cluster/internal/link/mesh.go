@@ -47,6 +47,7 @@ func New(cfg Config) (*Mesh, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	if cfg.Retain == 0 {
 		cfg.Retain = DefaultRetain
 	}
@@ -57,10 +58,12 @@ func New(cfg Config) (*Mesh, error) {
 		cfg.Protocol = Protocol
 	}
 	cfg.Window = max(cfg.Window, 2*chunkSize) // the largest frame must fit in the credit
+
 	log := cfg.Logger
 	if log == nil {
 		log = slog.Default()
 	}
+
 	m := &Mesh{
 		cfg:         cfg,
 		log:         log,
@@ -90,8 +93,9 @@ func (m *Mesh) Run(ctx context.Context) error {
 	}
 	close(m.running)
 	m.mu.Unlock()
-	var calls sync.WaitGroup
-	calls.Go(m.dispatchEvents)
+
+	var dispatcher sync.WaitGroup
+	dispatcher.Go(m.dispatchEvents)
 	m.runHeartbeats(ctx)
 
 	m.stopping.Store(true)
@@ -102,23 +106,25 @@ func (m *Mesh) Run(ctx context.Context) error {
 		nc.Close()
 	}
 	m.mu.Unlock()
+
 	for _, p := range peers {
 		p.finish(meshStopped)
 	}
 	m.wg.Wait()
 	close(m.stopped)
-	calls.Wait()
+	dispatcher.Wait()
 	return nil
 }
 
-// addCaller waits for Run to start and adds the calling goroutine to m.wg. It returns false if Run
+// enterRun waits for Run to start and adds the calling goroutine to m.wg. It returns false if Run
 // has ended or does not start within attemptTimeout.
-func (m *Mesh) addCaller() bool {
+func (m *Mesh) enterRun() bool {
 	select {
 	case <-m.running:
 	case <-time.After(attemptTimeout):
 		return false
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
@@ -136,6 +142,7 @@ func (m *Mesh) closeOnStop(nc net.Conn) (untrack func()) {
 		nc.Close()
 	}
 	m.handshaking[nc] = struct{}{}
+
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -168,12 +175,14 @@ func (m *Mesh) dispatchEvents() {
 		events := m.events
 		m.events = nil
 		m.eventMu.Unlock()
+
 		for _, fn := range events {
 			fn()
 		}
 		if len(events) > 0 {
 			continue
 		}
+
 		select {
 		case <-m.eventWake:
 		case <-m.stopped:
@@ -182,8 +191,8 @@ func (m *Mesh) dispatchEvents() {
 	}
 }
 
-// mono returns the nanoseconds since New on the monotonic clock.
-func (m *Mesh) mono() int64 { return int64(time.Since(m.created)) }
+// monotonicNanos returns the nanoseconds since New on the monotonic clock.
+func (m *Mesh) monotonicNanos() int64 { return int64(time.Since(m.created)) }
 
 func (m *Mesh) peer(id string) *peer { return (*m.peers.Load())[id] }
 
@@ -192,12 +201,14 @@ func (m *Mesh) peer(id string) *peer { return (*m.peers.Load())[id] }
 func (m *Mesh) getOrAddPeer(id string) *peer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if p := m.peer(id); p != nil {
 		return p
 	}
 	if _, evicted := m.evicted[id]; evicted || m.closed || id == m.cfg.Self || len(id) == 0 || len(id) > maxID {
 		return nil
 	}
+
 	p := newPeer(m, id)
 	peers := maps.Clone(*m.peers.Load())
 	peers[id] = p
@@ -221,6 +232,7 @@ func (m *Mesh) evict(p *peer, callback func(string)) {
 	delete(peers, p.id)
 	m.peers.Store(&peers)
 	m.mu.Unlock()
+
 	p.finish(peerEvicted)
 	m.queueEvent(callback, p.id)
 }
@@ -229,6 +241,7 @@ func (m *Mesh) markEvictedLocked(id string) {
 	if _, evicted := m.evicted[id]; evicted {
 		return
 	}
+
 	m.evicted[id] = struct{}{}
 	m.evictedOrder = append(m.evictedOrder, id)
 	if len(m.evictedOrder) > maxEvicted {
@@ -244,6 +257,7 @@ func (m *Mesh) Connect(id string) {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	p.wanted = true
 	p.dialNow = true
@@ -259,6 +273,7 @@ func (m *Mesh) Redial(id string, stale time.Time) {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.wanted = true
@@ -279,6 +294,7 @@ func (m *Mesh) Forget(id string) {
 		m.evict(p, nil)
 		return
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.markEvictedLocked(id)
@@ -291,6 +307,7 @@ func (m *Mesh) MarkUnreachable(id string) {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	p.unreachable = true
 	full := p.queueFull
@@ -341,6 +358,7 @@ func (m *Mesh) noPeerError(id string, lane Lane) error {
 	if lane >= lanes {
 		panic("link: " + lane.String())
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
@@ -373,6 +391,7 @@ func (m *Mesh) Up(id string) bool {
 	if p == nil {
 		return false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.up
@@ -391,6 +410,7 @@ func (m *Mesh) Path(id string) (via string, up bool) {
 	if p == nil {
 		return "", false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.conn == nil || !p.up {
@@ -406,6 +426,7 @@ func (m *Mesh) Offset(id string) (offset, rtt time.Duration, ok bool) {
 	if p == nil {
 		return 0, 0, false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, ok := p.clock.best()

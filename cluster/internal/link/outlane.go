@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	chunkSize = 64 << 10
-	maxWhole  = chunkSize - headerSize // largest payload that is sent without fragmenting
+	chunkSize       = 64 << 10
+	maxUnfragmented = chunkSize - headerSize // largest payload that is sent without fragmenting
 )
 
 // chunk holds whole encoded frames of one lane. The writer sends directly from it, and it is kept
@@ -50,10 +50,10 @@ type outLane struct {
 	acked    uint64 // highest acknowledged sequence
 	retained int    // bytes in chunks, plus their waste, plus reservations
 
-	sendChunk, sendAt int    // the send position is chunks[sendChunk].buf[sendAt]
-	sent              uint64 // highest offset written to any connection
-	limit             uint64 // the credit: the offset up to which the peer allows writing
-	maxInFlight       uint64 // bound on written bytes that are still retained; 0 means none
+	sendChunk, sendOffset int    // the send position is chunks[sendChunk].buf[sendOffset]
+	sent                  uint64 // highest offset written to any connection
+	limit                 uint64 // the credit: the offset up to which the peer allows writing
+	maxInFlight           uint64 // bound on written bytes that are still retained; 0 means none
 
 	pace  pacing
 	busy  bool      // a granted waiter is appending its frames
@@ -87,11 +87,11 @@ const (
 
 // encodedSize returns the total size of the frames that carry a payload of n bytes.
 func encodedSize(n int) int {
-	if n <= maxWhole {
+	if n <= maxUnfragmented {
 		return headerSize + n
 	}
 	n += 4 // the length in the first fragment
-	return n + (n+maxWhole-1)/maxWhole*headerSize
+	return n + (n+maxUnfragmented-1)/maxUnfragmented*headerSize
 }
 
 // allocFrame adds a frame of n bytes to the end of the queue, uses up one sequence number and
@@ -112,6 +112,7 @@ func (o *outLane) allocFrame(n int) []byte {
 		tail.start = o.end
 		o.chunks = append(o.chunks, tail)
 	}
+
 	at := len(tail.buf)
 	tail.buf = tail.buf[:at+n]
 	tail.next++
@@ -120,8 +121,8 @@ func (o *outLane) allocFrame(n int) []byte {
 	return tail.buf[at : at+n]
 }
 
-// appendWhole queues parts, whose total length n is at most maxWhole, as one frame.
-func (o *outLane) appendWhole(n int, parts [][]byte) {
+// appendUnfragmented queues parts, whose total length n is at most maxUnfragmented, as one frame.
+func (o *outLane) appendUnfragmented(n int, parts [][]byte) {
 	seq := o.nextSeq
 	b := o.allocFrame(headerSize + n)
 	putHeader(b, header{typeData, flagCritical | flagSequenced, o.lane, seq}, n)
@@ -131,41 +132,43 @@ func (o *outLane) appendWhole(n int, parts [][]byte) {
 	}
 }
 
-// fragmenter tracks the part of a large payload that has not been queued yet.
-type fragmenter struct {
+// unqueuedPayload tracks the part of a large payload that has not been queued yet.
+type unqueuedPayload struct {
 	parts     [][]byte
 	remaining int
 	begun     bool
 }
 
 // appendFragment queues the next fragment of a large payload and reports whether more remain.
-func (o *outLane) appendFragment(c *fragmenter) bool {
+func (o *outLane) appendFragment(f *unqueuedPayload) bool {
 	typ := typeNext
 	prefix := 0
-	if !c.begun {
+	if !f.begun {
 		typ = typeFirst
 		prefix = 4
 	}
-	n := min(c.remaining, maxWhole-prefix)
+	n := min(f.remaining, maxUnfragmented-prefix)
+
 	seq := o.nextSeq
 	b := o.allocFrame(headerSize + prefix + n)
 	putHeader(b, header{typ, flagCritical | flagSequenced, o.lane, seq}, prefix+n)
 	b = b[headerSize:]
-	if !c.begun {
-		binary.BigEndian.PutUint32(b, uint32(c.remaining))
+	if !f.begun {
+		binary.BigEndian.PutUint32(b, uint32(f.remaining))
 		b = b[4:]
-		c.begun = true
+		f.begun = true
 	}
-	c.remaining -= n
+
+	f.remaining -= n
 	for len(b) > 0 {
-		k := copy(b, c.parts[0])
-		b = b[k:]
-		c.parts[0] = c.parts[0][k:]
-		if len(c.parts[0]) == 0 {
-			c.parts = c.parts[1:]
+		copied := copy(b, f.parts[0])
+		b = b[copied:]
+		f.parts[0] = f.parts[0][copied:]
+		if len(f.parts[0]) == 0 {
+			f.parts = f.parts[1:]
 		}
 	}
-	return c.remaining > 0
+	return f.remaining > 0
 }
 
 // gather appends about quantum bytes of sendable frames to bufs and advances the send position. It
@@ -175,21 +178,24 @@ func (o *outLane) gather(bufs [][]byte, pinned []*chunk, quantum int) ([][]byte,
 		c := o.chunks[o.sendChunk]
 		end, limit := len(c.buf), o.sendLimit()
 		if c.start+uint64(end) > limit {
-			end = c.endWithin(o.sendAt, limit)
+			end = c.endWithin(o.sendOffset, limit)
 		}
-		if end > o.sendAt {
-			bufs = append(bufs, c.buf[o.sendAt:end])
+
+		if end > o.sendOffset {
+			bufs = append(bufs, c.buf[o.sendOffset:end])
 			pinned = append(pinned, c)
 			c.pins++
-			quantum -= end - o.sendAt
-			o.sendAt = end
+			quantum -= end - o.sendOffset
+			o.sendOffset = end
 			o.sent = max(o.sent, c.start+uint64(end))
 		}
+
+		// Stop at the limit, or in the last chunk, to which more frames may be added.
 		if end < len(c.buf) || o.sendChunk == len(o.chunks)-1 {
 			break
 		}
 		o.sendChunk = o.sendChunk + 1
-		o.sendAt = 0
+		o.sendOffset = 0
 	}
 	return bufs, pinned
 }
@@ -207,8 +213,9 @@ func (o *outLane) sendable() bool {
 	if o.sendChunk >= len(o.chunks) {
 		return false
 	}
+
 	c := o.chunks[o.sendChunk]
-	at := o.sendAt
+	at := o.sendOffset
 	if at == len(c.buf) {
 		if o.sendChunk == len(o.chunks)-1 {
 			return false
@@ -239,6 +246,7 @@ func (o *outLane) ack(seq uint64) int {
 		return 0
 	}
 	o.acked = seq
+
 	freed := 0
 	n := 0
 	for n < len(o.chunks) && o.chunks[n].next <= seq+1 {
@@ -250,6 +258,7 @@ func (o *outLane) ack(seq uint64) int {
 	if n == 0 {
 		return 0
 	}
+
 	if n == len(o.chunks) {
 		o.chunks = o.chunks[:0]
 	} else {
@@ -257,10 +266,11 @@ func (o *outLane) ack(seq uint64) int {
 	}
 	if o.sendChunk < n {
 		o.sendChunk = 0
-		o.sendAt = 0
+		o.sendOffset = 0
 	} else {
 		o.sendChunk -= n
 	}
+
 	o.retained -= freed
 	o.resumePaced()
 	return freed
@@ -274,17 +284,19 @@ func (o *outLane) canResumeAt(expect uint64) bool { return expect > o.acked && e
 // canResumeAt. It returns the number of bytes that will be retransmitted.
 func (o *outLane) rewind(expect uint64) (retransmittedBytes uint64) {
 	o.sendChunk = 0
-	o.sendAt = 0
+	o.sendOffset = 0
 	for i, c := range o.chunks {
 		if expect >= c.next && i < len(o.chunks)-1 {
 			continue
 		}
+
+		// Skip the frames of this chunk that the peer has. Each starts with its length.
 		at := 0
 		for seq := c.first; seq < expect && at < len(c.buf); seq++ {
 			at += 4 + int(binary.BigEndian.Uint32(c.buf[at:]))
 		}
 		o.sendChunk = i
-		o.sendAt = at
+		o.sendOffset = at
 		if from := c.start + uint64(at); from < o.sent {
 			retransmittedBytes = o.sent - from
 		}
@@ -300,6 +312,6 @@ func (o *outLane) drop() {
 	}
 	o.chunks = nil
 	o.sendChunk = 0
-	o.sendAt = 0
+	o.sendOffset = 0
 	o.retained = 0
 }

@@ -34,12 +34,14 @@ func (p *peer) mustPaceLocked(o *outLane) bool {
 func (p *peer) paceLocked(ctx context.Context, o *outLane) {
 	timer := time.NewTimer(paceTimeout)
 	defer timer.Stop()
+
 	for acked := o.acked; p.mustPaceLocked(o); acked = o.acked {
 		if o.pace.caughtUp == nil {
 			o.pace.caughtUp = make(chan struct{})
 		}
 		caughtUp := o.pace.caughtUp
 		p.mu.Unlock()
+
 		timedOut := false
 		ended := false
 		select {
@@ -51,6 +53,7 @@ func (p *peer) paceLocked(ctx context.Context, o *outLane) {
 		case <-timer.C:
 			timedOut = true
 		}
+
 		p.mu.Lock()
 		if ended {
 			return

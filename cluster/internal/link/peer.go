@@ -49,15 +49,15 @@ type peer struct {
 	up        bool     // changed by setUpLocked, which reports it
 	lastConn  connID   // the most recently established connection
 	handshake *attempt // the handshake in progress, or nil
-	dials     uint64
+	dials     uint64   // the number of the last outgoing dial
 
-	lastVia       string // conn.via of the most recently established connection
-	connLost      bool   // a connection ended and none has replaced it
-	probesLeft    int    // dials left to detect the peer's death even if it is not wanted
-	deathReported bool
-	dialNow       bool // dialLoop must reset its backoff and dial at once
-	shortConns    int  // consecutive connections that ended early and without progress
-	queueFull     bool // a post found no room, and none has been freed since
+	lastVia         string // conn.via of the most recently established connection
+	connLost        bool   // a connection ended and none has replaced it
+	probesLeft      int    // dials left to detect the peer's death even if it is not wanted
+	deathReported   bool   // the probes are over: OnDead was queued, or the session has ended
+	dialNow         bool   // dialLoop must reset its backoff and dial at once
+	shortLivedConns int    // consecutive connections that ended early and without progress
+	queueFull       bool   // a post found no room, and none has been freed since
 
 	features   uint64    // from the peer's HELLO on the last established connection
 	upgradeAt  time.Time // when to try a direct dial, while the connection is relayed
@@ -72,6 +72,7 @@ func newPeer(m *Mesh, id string) *peer {
 	p := &peer{m: m, id: id, done: make(chan struct{}), dialWake: make(chan struct{}, 1)}
 	p.session = m.sessions[id]
 	p.interrupt = make(chan struct{})
+
 	for l := range lanes {
 		p.out[l] = newOutLane(l)
 		p.recv[l].next = 1
@@ -118,12 +119,14 @@ func (p *peer) finish(reason finishReason) {
 		p.mu.Unlock()
 		return
 	}
+
 	if reason != meshStopped {
 		p.setUpLocked(false)
 	}
 	p.finished.Store(true)
 	p.meshClosed = reason == meshStopped
 	close(p.done)
+
 	c := p.conn
 	a := p.handshake
 	p.conn = nil
@@ -133,6 +136,7 @@ func (p *peer) finish(reason finishReason) {
 	}
 	p.wakeFlushLocked()
 	p.mu.Unlock()
+
 	if a != nil {
 		a.cancel()
 	}
@@ -146,6 +150,7 @@ func (p *peer) setUpLocked(up bool) {
 	if p.up == up || p.finished.Load() {
 		return
 	}
+
 	p.up = up
 	if up {
 		p.unreachable = false
@@ -175,11 +180,13 @@ func (p *peer) connEnded(c *conn) {
 	if p.conn != c || p.finished.Load() {
 		return
 	}
+
 	p.conn = nil
-	p.shortConns++
-	if c.progressed || time.Since(c.created) > stableConnAge {
-		p.shortConns = 0
+	p.shortLivedConns++
+	if c.madeProgress || time.Since(c.created) > stableConnAge {
+		p.shortLivedConns = 0
 	}
+
 	if c.via == "" {
 		p.cancelDialLocked(raced) // it would delay the probes
 	}
@@ -243,6 +250,7 @@ func (p *peer) applyAckLocked(ps positions) (advanced bool) {
 		advanced = advanced || o.acked != before || ps[l].limit > o.limit
 		o.limit = max(o.limit, ps[l].limit)
 	}
+
 	if freed > 0 {
 		p.queueFull = false
 		p.grantLocked()

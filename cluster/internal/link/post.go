@@ -38,12 +38,14 @@ func (p *peer) post(ctx context.Context, wait bool, lane Lane, parts [][]byte) e
 	if n > MaxPayload {
 		return ErrTooLarge
 	}
+
 	size := encodedSize(n)
 	p.mu.Lock()
 	if p.finished.Load() || p.suspended {
 		defer p.mu.Unlock()
 		return p.postErrorLocked()
 	}
+
 	o := &p.out[lane]
 	if wait && p.mustPaceLocked(o) {
 		p.paceLocked(ctx, o)
@@ -52,9 +54,11 @@ func (p *peer) post(ctx context.Context, wait bool, lane Lane, parts [][]byte) e
 			return p.postErrorLocked()
 		}
 	}
-	if n <= maxWhole && !o.busy && len(o.queue) == 0 && p.hasRoomLocked(o, size) {
+
+	// The usual case: one frame that has room, with no other post ahead of it.
+	if n <= maxUnfragmented && !o.busy && len(o.queue) == 0 && p.hasRoomLocked(o, size) {
 		p.reserveLocked(o, size)
-		o.appendWhole(n, parts)
+		o.appendUnfragmented(n, parts)
 		c := p.conn
 		wake := c.wakeLocked()
 		p.mu.Unlock()
@@ -70,11 +74,14 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	n := 2 + len(topic) + len(body)
 	size := headerSize + n
 	o := &p.out[lane]
+
 	p.mu.Lock()
-	if (wait && p.mustPaceLocked(o)) || n > maxWhole || p.postTopicDisabled.Load() || p.suspended || p.finished.Load() || o.busy || len(o.queue) > 0 || !p.hasRoomLocked(o, size) {
+	if (wait && p.mustPaceLocked(o)) || n > maxUnfragmented || p.postTopicDisabled.Load() ||
+		p.suspended || p.finished.Load() || o.busy || len(o.queue) > 0 || !p.hasRoomLocked(o, size) {
 		p.mu.Unlock()
 		return false
 	}
+
 	p.reserveLocked(o, size)
 	seq := o.nextSeq
 	b := o.allocFrame(size)
@@ -83,6 +90,7 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	b[headerSize+1] = byte(len(topic))
 	b = b[headerSize+2:]
 	copy(b[copy(b, topic):], body)
+
 	c := p.conn
 	if c.mayWriteLocked(size) {
 		c.writeAndUnlock(o)
@@ -106,8 +114,9 @@ func (p *peer) postErrorLocked() error {
 // p.mu separately for each fragment, so that the writer and the other lanes can proceed meanwhile.
 // It is called with p.mu held, and releases it.
 func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int, parts [][]byte) error {
+	// Reserve room now if there is some, and no earlier post is still waiting for it.
 	w := &waiter{size: size, ready: make(chan struct{})}
-	if behind := len(o.queue); (behind == 0 || o.queue[behind-1].reserved) && p.hasRoomLocked(o, size) {
+	if ahead := len(o.queue); (ahead == 0 || o.queue[ahead-1].reserved) && p.hasRoomLocked(o, size) {
 		w.reserved = true // this post waits only for earlier posts to finish copying
 		p.reserveLocked(o, size)
 	} else {
@@ -123,11 +132,14 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 			return ErrBackpressure
 		}
 	}
+
 	o.queue = append(o.queue, w)
 	p.grantLaneLocked(o)
 	interrupt := p.interrupt
 	p.mu.Unlock()
 
+	// Wait for this post's turn. One that is granted despite an error must go on, because the
+	// lane is now busy with it.
 	var err error
 	select {
 	case <-w.ready:
@@ -154,19 +166,21 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 		p.mu.Unlock()
 	}
 
-	cut := fragmenter{remaining: n, parts: slices.Clone(parts)}
+	// Append the frames. The last one passes the turn on.
+	fragments := unqueuedPayload{remaining: n, parts: slices.Clone(parts)}
 	for more := true; more; {
 		p.mu.Lock()
 		if p.finished.Load() {
 			defer p.mu.Unlock()
 			return p.postErrorLocked()
 		}
-		if n <= maxWhole {
-			o.appendWhole(n, parts)
+		if n <= maxUnfragmented {
+			o.appendUnfragmented(n, parts)
 			more = false
 		} else {
-			more = o.appendFragment(&cut)
+			more = o.appendFragment(&fragments)
 		}
+
 		if !more {
 			o.busy = false
 			p.grantLaneLocked(o)
@@ -195,6 +209,8 @@ func (p *peer) grantLocked() {
 	}
 }
 
+// grantLaneLocked lets the first waiting post of o proceed, unless another post is still appending
+// or there is no room for it.
 func (p *peer) grantLaneLocked(o *outLane) {
 	if o.busy || len(o.queue) == 0 {
 		return
@@ -206,6 +222,7 @@ func (p *peer) grantLaneLocked(o *outLane) {
 		}
 		p.reserveLocked(o, w.size)
 	}
+
 	o.queue = o.queue[1:]
 	w.granted = true
 	o.busy = true

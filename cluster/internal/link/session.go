@@ -52,10 +52,12 @@ func (m *Mesh) Disconnect(id string) {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	p.wanted = false
 	legacy := p.legacy
 	p.mu.Unlock()
+
 	if legacy {
 		p.drop()
 	} else {
@@ -93,6 +95,7 @@ func (p *peer) drop() {
 		p.interrupt = make(chan struct{})
 	}
 	p.mu.Unlock()
+
 	if end {
 		p.m.endSession(p, p.session.number+1, true)
 	}
@@ -118,28 +121,33 @@ func (m *Mesh) endSession(p *peer, next uint64, replace bool) {
 	if m.closed || m.peer(p.id) != p {
 		return
 	}
+
 	s := session{next, make(chan struct{})}
 	m.sessions[p.id] = s
 	p.finish(sessionEnded)
+
 	peers := maps.Clone(*m.peers.Load())
 	delete(peers, p.id)
 	if replace {
-		q := newPeer(m, p.id)
+		successor := newPeer(m, p.id)
 		p.mu.Lock()
-		q.wanted = p.wanted
-		q.features = p.features
-		q.stats = p.stats
+		successor.wanted = p.wanted
+		successor.features = p.features
+		successor.stats = p.stats
 		p.mu.Unlock()
-		q.suspended = true
-		q.unreachable = true
-		q.connLost = true
-		q.deathReported = true
-		peers[p.id] = q
+
+		successor.suspended = true
+		successor.unreachable = true
+		successor.connLost = true
+		successor.deathReported = true
+		peers[p.id] = successor
 		if m.started {
-			defer q.start()
+			defer successor.start()
 		}
 	}
 	m.peers.Store(&peers)
+
+	// Report the loss only after the old session has delivered its last payload.
 	m.wg.Go(func() {
 		defer close(s.ready)
 		if m.cfg.OnReset != nil {
@@ -160,6 +168,7 @@ func (p *peer) syncSession(h hello) bool {
 	p.mu.Lock()
 	p.legacy = legacy
 	p.mu.Unlock()
+
 	if !legacy && h.session > p.session.number {
 		p.m.endSession(p, h.session, true)
 	}

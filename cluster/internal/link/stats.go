@@ -41,6 +41,7 @@ func (m *Mesh) Stats() Stats {
 		ps.RTT = best.rtt
 		ps.Offset = best.offset
 		p.mu.Unlock()
+
 		s.Peers[id] = ps
 	}
 	return s

@@ -30,6 +30,9 @@ type classifier struct {
 func (m *Machine) classify(now time.Time) []process {
 	c := classifier{Machine: m, now: now}
 	self := m.id()
+
+	// Members of the view are classified at once. The other IDs may repeat, so they are collected
+	// first.
 	all := make([]process, 0, m.members.Len())
 	outside := slices.AppendSeq(slices.Collect(maps.Keys(m.rows.outsiders)), maps.Keys(m.reports.received))
 	for id, p := range m.members.All() {
@@ -42,12 +45,14 @@ func (m *Machine) classify(now time.Time) []process {
 		}
 	}
 	alone := len(all) == 0
+
 	slices.Sort(outside)
 	for _, id := range slices.Compact(outside) {
 		if p := m.members.Get(id); p.Down() || (!p.InView && !p.Left && !p.Linked) {
 			all = append(all, c.outsider(id, p))
 		}
 	}
+
 	// Seeds that have rejected this node since its start were running first, so their made-up IDs
 	// sort before all others.
 	for addr, f := range m.rows.failures {
@@ -55,11 +60,13 @@ func (m *Machine) classify(now time.Time) []process {
 			all = append(all, process{Process: serving.Process{ID: " " + addr}, state: junior})
 		}
 	}
+
 	m.assume(all)
 	for i, p := range all {
 		// Datagrams may pass in one direction only, so their sender may not know that this node runs.
 		all[i].also |= uncertain.when(!m.cfg.Table && (p.state == rival || (p.state == separated && !p.Passive)))
 	}
+
 	return append(all, process{state: c.unseen(alone)})
 }
 
@@ -71,6 +78,7 @@ func (c *classifier) member(p membership.Member) process {
 		reported = true
 	}
 	report.Unable = report.Unable || p.State == membership.Draining
+
 	// A new report may not have arrived if the link is stalled, or the member has only just returned.
 	s := linked
 	outdated := p.Unresponsive() >= c.cfg.Query || c.now.Sub(p.Since) < healthValidity
@@ -83,9 +91,11 @@ func (c *classifier) member(p membership.Member) process {
 	case p.State == membership.Suspect || p.Unresponsive() >= c.cfg.Query:
 		s = stalled
 	}
+
 	if p.Excused || outdated {
 		report = c.withOwnFaults(report)
 	}
+
 	also := unconfirmed.when(p.Excused) | needsReport.when(report.Apart != "") | unreported.when(!reported && !report.Unable)
 	return process{serving.Process{ID: p.ID, Report: report}, s, also}
 }
@@ -118,6 +128,8 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 	last := r.report
 	age := c.reports.age(r, p, c.now)
 	addr := p.Addr
+
+	// Without a report from a datagram or the table, the last Info of the process stands in.
 	if last == nil && p.Info != nil {
 		last = p.Info.Serving
 	}
@@ -125,6 +137,7 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 		out.Report = *last
 	}
 	out.Unable = out.Unable || (p.Info != nil && p.Info.Draining)
+
 	if row != nil {
 		addr = cmp.Or(addr, row.Addr)
 		out.also = needsReport.when(row.running(c.now) || (row.onProbation(c.now) && c.now.Sub(row.first) >= joinTime))
@@ -141,7 +154,7 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 			out.Report = c.withOwnFaults(out.Report)
 			out.also = out.also | cutOff
 		}
-	case age < reportValidity: // a node of the second release, which yields only to a larger size
+	case age < reportValidity: // a node of release 0.1.0, which yields only to a larger size
 		out.state = presumed
 	case age < rowValidity(hostaddr.IsPlaceholder(addr)) && c.cfg.Table:
 		out.state = expiring
@@ -158,6 +171,7 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 	case usesTable && row != nil && row.recent:
 		out.state = absent
 	}
+
 	if out.state == presumed || out.state == junior {
 		// The peer cannot confirm that it is passive, so it gets the time to notice and to yield.
 		out.also |= awaited.when(p.Down() && c.now.Sub(p.Since) < time.Second+yieldDelay)
@@ -172,6 +186,7 @@ func (c *classifier) seemsToRun(p membership.Member, row *outsider) bool {
 	if pong := c.pongs[p.ID]; p.Down() && pong.After(p.Since) && c.now.Sub(pong) < reportValidity {
 		return true
 	}
+
 	if row == nil {
 		return false
 	}
@@ -205,13 +220,16 @@ func (c *classifier) down(p membership.Member) state {
 	if c.replaced == nil {
 		c.replaced = c.members.Replaced()
 	}
-	// If it runs, it has noticed the separation by then, and given up its authority or written a row.
+
+	// noticed is the time by which the member, if it runs, has noticed the separation, and has
+	// given up its authority or written a row.
 	noticed := p.Since.Add(noticeMargin)
 	if p.Dead {
 		noticed = noticed.Add(c.cfg.Query)
 	}
 	// A member with a slower profile takes longer, also to count a stall as a pause.
 	noticed = noticed.Add(max(0, time.Duration(p.Info.FailMillis)*time.Millisecond-c.cfg.Fail))
+
 	switch {
 	case p.Forgotten || p.Info.Draining || c.replaced[p.ID]:
 		return ended
@@ -244,11 +262,13 @@ func (m *Machine) assume(all []process) {
 			side = append(side, p.ID)
 		}
 	}
+
 	if !slices.ContainsFunc(all, func(p process) bool {
 		return p.state == presumed || (p.state == junior && p.ID < slices.Min(side))
 	}) {
 		return
 	}
+
 	for i, p := range all {
 		if p.state == presumed || p.state == junior {
 			all[i].state = presumed

@@ -108,6 +108,7 @@ func (m *Machine) Prune(now time.Time) {
 		p := m.members.Get(id)
 		return (p.InView && p.Linked) || p.Left || (!m.Knows(id) && m.reports.age(r, p, now) >= serving.RowValidity)
 	})
+
 	maps.DeleteFunc(m.reports.fitness, func(id string, _ serving.Report) bool { return !m.members.Get(id).InView })
 	maps.DeleteFunc(m.pongs, func(id string, _ time.Time) bool { return !m.Knows(id) })
 }

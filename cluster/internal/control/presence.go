@@ -35,7 +35,8 @@ func (p *presence) check(now time.Time) {
 	}
 }
 
-// linked records that no link seems to be missing, which just after a pause means nothing.
+// linked records that no link seems to be missing. Just after a pause that proves nothing, so an
+// absence that the node has noticed recently stays in force.
 func (p *presence) linked(now time.Time) {
 	p.confirmed = now
 	p.absent = p.absent && now.Sub(p.noticed) < absentAfter

@@ -37,7 +37,7 @@ func rowValidity(portless bool) time.Duration {
 // reports holds the reports that do not arrive in a member's Info.
 type reports struct {
 	received map[string]received       // from datagrams and from the table, by ID
-	fitness  map[string]serving.Report // from members of the second release, by ID
+	fitness  map[string]serving.Report // from members of release 0.1.0, by ID
 
 	// These times are the starts of exchanges through the table.
 	started   time.Time // the last one
@@ -51,7 +51,7 @@ type reports struct {
 
 // received is the latest report of a process to which the node has no link.
 type received struct {
-	report   *serving.Report // nil if the process runs the second release
+	report   *serving.Report // nil if the process runs release 0.1.0
 	datagram time.Time       // when its last datagram arrived
 	written  time.Time       // when it last wrote its row, on this node's clock
 }
@@ -62,7 +62,8 @@ func (r received) outdated(now time.Time) bool {
 }
 
 // age returns the age of the newest report of a process. While the table cannot be read, its rows
-// do not age, so the node keeps its last verdict.
+// do not age, so the node keeps its last verdict. For a dead member, only reports from after its
+// death count.
 func (rs *reports) age(r received, p membership.Member, now time.Time) time.Duration {
 	age := time.Duration(math.MaxInt64)
 	if !r.datagram.IsZero() && (!p.Dead || r.datagram.After(p.Since)) {
@@ -74,8 +75,8 @@ func (rs *reports) age(r received, p membership.Member, now time.Time) time.Dura
 	return age
 }
 
-// SendRow returns the row that the owner sends now. Nodes of the second release yield to any size
-// above that of their own group, so the size follows the verdict.
+// SendRow returns the row that the owner sends now. Nodes of release 0.1.0 yield to any
+// size above that of their own group, so the size follows the verdict.
 func (m *Machine) SendRow() serving.Row {
 	v := m.verdict
 	row := serving.Row{ID: m.id(), Size: m.members.GroupSize() + len(v.census.apart), Report: &v.Report}
@@ -97,6 +98,7 @@ func (m *Machine) Datagram(row serving.Row, now time.Time) {
 	if !m.unlinked(row.ID) {
 		return
 	}
+
 	r := m.reports.received[row.ID]
 	// A working table alone says whether a process is passive, because a datagram may be late.
 	if row.Report != nil && (now.Sub(r.written) >= reportValidity || m.reports.err != nil) {
@@ -131,6 +133,7 @@ func (m *Machine) EndExchange(x Exchange, now time.Time) {
 	if x.Err != nil {
 		return
 	}
+
 	m.presence.exchanged(x, now)
 	if now.Sub(rs.read) >= serving.RowValidity {
 		rs.quiet = now // a row may have come and gone between the two reads
@@ -139,12 +142,14 @@ func (m *Machine) EndExchange(x Exchange, now time.Time) {
 	if x.Own.Report != nil && !x.Own.Report.Passive {
 		rs.leased = x.Began
 	}
+
 	// The side of a draining process stops counting it when it leaves, and both sides would yield if
 	// this one counted it for longer.
 	maps.DeleteFunc(rs.received, func(id string, r received) bool {
 		return r.report != nil && r.report.Unable && !r.written.IsZero() &&
 			!slices.ContainsFunc(x.Rows, func(row serving.Row) bool { return row.ID == id })
 	})
+
 	for _, row := range x.Rows {
 		if r := rs.received[row.ID]; m.unlinked(row.ID) {
 			// The row is at most this old, however long the statement took.
@@ -160,7 +165,8 @@ func (m *Machine) Withdraw() {
 	clear(m.reports.received)
 }
 
-// SetFitness records the response of a member of the second release, or nil for a failed request.
+// SetFitness records the response of a member of release 0.1.0, or nil for a failed
+// request.
 func (m *Machine) SetFitness(id string, f *serving.Fitness) {
 	if f == nil {
 		delete(m.reports.fitness, id)

@@ -86,6 +86,7 @@ func (m *Machine) List(entries []Entry, began, now time.Time) {
 	r.listed = map[string]bool{}
 	r.read = began
 	maps.DeleteFunc(r.unchecked, func(_ string, at time.Time) bool { return !at.After(began) })
+
 	var newest time.Time // stands in for the clock of the database
 	for _, e := range entries {
 		r.listed[e.ID], r.anonymous = true, r.anonymous || e.Anonymous
@@ -93,29 +94,37 @@ func (m *Machine) List(entries []Entry, began, now time.Time) {
 			newest = e.Renewed
 		}
 	}
+
 	if !r.listsSelf && r.listed[m.id()] {
 		r.listsSelf = true // so the processes that have missed the row will find it
 		maps.DeleteFunc(r.failures, func(_ string, f DialFailure) bool { return f.Result == Unlisted })
 	}
+
 	for _, e := range entries {
 		if p := m.members.Get(e.ID); e.ID == "" || p.InView || p.Left {
 			delete(r.outsiders, e.ID)
 			continue
 		}
+
 		o := r.outsiders[e.ID]
 		if o == nil {
 			o = &outsider{Entry: e, first: now, initial: initial}
 			r.outsiders[e.ID] = o
 		}
+
+		// A row that has advanced proves that its process runs, until the next renewal is overdue.
+		// The step estimates the interval between the renewals.
 		if step := e.Renewed.Sub(o.Renewed); step > 0 {
 			if hostaddr.IsPlaceholder(e.Addr) {
-				step = 0 // it is not of the first release, so it responds to this node's renewals
+				step = 0 // unlike some nodes of release 0.1.0, it responds to this node's renewals
 			}
 			o.validUntil = now.Add(min(step+rowProbation, membership.RenewalValidity))
 			m.members.Renewed(e.ID, o.read, now)
 		}
+
 		o.Entry, o.read, o.recent = e, began, newest.Sub(e.Renewed) < membership.RenewalValidity
 	}
+
 	maps.DeleteFunc(r.outsiders, func(id string, _ *outsider) bool { return !r.listed[id] })
 }
 
@@ -138,6 +147,7 @@ func (m *Machine) Dialed(addr string, f DialFailure, now time.Time) {
 		delete(m.rows.failures, addr)
 		return
 	}
+
 	last, failed := m.rows.failures[addr]
 	f.Since, f.initial = cmp.Or(last.Since, now), f.Result.Rejected() && (last.initial || (!failed && !m.started))
 	m.rows.failures[addr] = f
@@ -163,6 +173,7 @@ func (m *Machine) RowsContested(now time.Time) bool {
 	if !m.KeepsRows() {
 		return false
 	}
+
 	for id, o := range m.rows.outsiders {
 		if !m.members.Get(id).InView && (o.running(now) || o.onProbation(now)) {
 			return true
@@ -173,6 +184,7 @@ func (m *Machine) RowsContested(now time.Time) bool {
 			return true
 		}
 	}
+
 	return m.rows.listsSelf && !m.Listed(m.id()) && !m.rows.failing
 }
 
@@ -197,14 +209,17 @@ func (m *Machine) Outsiders(now time.Time) iter.Seq[Outsider] {
 	}
 }
 
+// assess combines the evidence about an outsider from its row, from dials and from pings.
 func (m *Machine) assess(o *outsider, now time.Time) Outsider {
 	f := m.rows.failures[o.Addr]
 	pong := m.pongs[o.ID]
 	pongs := now.Sub(pong) < m.cfg.PongValidity && !pong.Before(f.Since)
 	failing := f.Result != Reached && f.Result != Unlisted
+
 	// A refusal is what a restart after a crash looks like, so it does not delay readiness. Neither
 	// does the silence of a process without a port, because no firewall lies between it and this node.
 	crashed := f.Result == Refused || (m.cfg.SQLLinks && hostaddr.IsPlaceholder(o.Addr) && !f.Result.Rejected())
+
 	return Outsider{
 		ID:       o.ID,
 		Addr:     o.Addr,

@@ -81,6 +81,7 @@ var effectsOf = [...]effects{
 // any reports whether e includes at least one of the others.
 func (e effects) any(others effects) bool { return e&others != 0 }
 
+// when returns e if the condition holds, and otherwise no effects.
 func (e effects) when(condition bool) effects {
 	if condition {
 		return e
@@ -104,17 +105,20 @@ type census struct {
 	apart   []string
 	side    []string // this node and the linked members
 	others  []string // the uncertain processes
-	silent  int      // the argument of serving.Decide
+	silent  int      // the argument of serving.Decide: the members whose state is unknown
 	faults  bool     // the checks of a member of the view fail or have just recovered
 }
 
+// takeCensus sums up the processes other than self.
 func takeCensus(self string, processes []process) census {
 	n := len(processes) + 1
 	c := census{side: append(make([]string, 0, n), self), running: make([]serving.Process, 0, n)}
+
 	for _, p := range processes {
 		e := p.effects()
 		c.effects |= e
 		c.faults = c.faults || (p.Recent != "" && (p.state == linked || p.state == stalled || p.state == separated))
+
 		if e.any(counted) {
 			c.running = append(c.running, p.Process)
 		}
@@ -127,6 +131,7 @@ func takeCensus(self string, processes []process) census {
 		if e.any(uncertain) {
 			c.others = append(c.others, p.ID)
 		}
+
 		switch {
 		case e.any(cutOff):
 			c.silent++

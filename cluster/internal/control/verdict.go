@@ -68,6 +68,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	v := &Verdict{census: takeCensus(self, m.classify(now)), Epoch: last.Epoch, Report: m.describe(unable, checks)}
 	c := &v.census
 	own := &v.Report
+
+	// Apply the serving rule to this node and to the processes that are known to run.
 	if c.any(cutOff) && slices.ContainsFunc(checks, func(h serving.Health) bool { return h.Refused }) {
 		c.silent-- // the members that are cut off probably share the fault, so a tie is enough
 	}
@@ -76,6 +78,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	v.Group, own.Passive = result.Group, !slices.Contains(result.Group, self)
 	v.Outclassed = own.Faults != "" && !own.Passive && !slices.Contains(result.Ready, self)
 
+	// A node that has served yields only after yieldDelay. One that has never served yields at
+	// once.
 	if !own.Passive {
 		m.passiveSince = time.Time{}
 		m.served = m.served || m.started
@@ -84,15 +88,18 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	}
 	v.Lasting = own.Passive && now.Sub(m.passiveSince) >= yieldDelay
 	v.Yielding = own.Passive && (!m.served || v.Lasting)
+
 	if m.started {
 		m.startedAt = cmp.Or(m.startedAt, now)
 	}
 	v.Searching = !m.cfg.Table && m.members.Len() == 1 && (!m.started || now.Sub(m.startedAt) < searchTime)
+
 	m.grantAuthority(v, last, now)
 	m.advanceEpoch(v, last, now)
 	if !v.Split() && !c.any(unconfirmed) {
 		m.presence.linked(now)
 	}
+
 	m.verdict = v
 	return v, Actions{
 		Announce: v.Report != last.Report,
@@ -108,6 +115,7 @@ func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report 
 		unable = unable || h.Unable
 		faults, recent = append(faults, h.Faults...), append(recent, h.Recent...)
 	}
+
 	return serving.Report{
 		Worker:   m.cfg.Worker,
 		Inferred: m.inferred,
@@ -121,10 +129,14 @@ func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report 
 // grantAuthority sets the authority of v and its lease.
 func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 	c := &v.census
+
 	// A table settles a tie within seconds, and both sides agree on the oldest meanwhile.
 	majority := len(c.side) > len(c.others) ||
 		(m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others))
 	v.authoritative = majority && !v.Report.Passive && !c.any(unconfirmed)
+
+	// While a process is missing, authority lasts only as long as the table holds a recent row of
+	// this node. If all such processes are dormant, a read is enough; see presence.go.
 	if c.any(missing) && m.cfg.Table {
 		v.leaseEnd = m.reports.leased.Add(rowValidity(m.cfg.Portless) - leaseMargin)
 	} else if c.any(watched) {
@@ -135,6 +147,7 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 		m.qualified = time.Time{}
 		return
 	}
+
 	m.qualified = cmp.Or(m.qualified, now)
 	if !m.cfg.Table && c.any(missing) && !last.authoritative && now.Sub(m.qualified) < reportValidity {
 		// While links return one by one, two majorities can share a member without knowing it.
@@ -147,11 +160,13 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 func (m *Machine) advanceEpoch(v, last *Verdict, now time.Time) {
 	expired := last.authoritative && !last.leaseEnd.IsZero() && !now.Before(last.leaseEnd)
 	switch {
+	// These three cases count as a doubt that has already lasted for epochDelay.
 	case v.Report.Passive, expired, v.census.any(apart) && !last.census.any(apart):
 		m.doubtSince = now.Add(-epochDelay)
 	case !v.authoritative && m.doubtSince.IsZero():
 		m.doubtSince = now
 	}
+
 	if v.authoritative && !m.doubtSince.IsZero() {
 		if now.Sub(m.doubtSince) >= epochDelay {
 			v.Epoch++
@@ -167,6 +182,7 @@ var errYielding = errors.New("this node is cut off from the nodes that serve; se
 func (m *Machine) Exclusive(began time.Time) (done bool, err error) {
 	v := m.verdict
 	c := &m.verdict.census
+
 	switch {
 	case v.Yielding && !m.mayBePredecessors(v.Group):
 		return true, errYielding

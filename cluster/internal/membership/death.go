@@ -13,9 +13,9 @@ const RenewalValidity = 75 * time.Second
 type deathCheck int
 
 const (
-	unchecked deathCheck = iota
-	verifying
-	refuted
+	unchecked deathCheck = iota // no verification is in progress
+	verifying                   // the owner is probing the member
+	refuted                     // the member has shown that it runs
 )
 
 // BeginDeathCheck records evidence that a member has died, such as refused dials. If it returns
@@ -26,9 +26,12 @@ func (t *Table) BeginDeathCheck(id string, now time.Time) bool {
 	if e == nil || id == t.self || e.Linked || e.Left || e.Dead || e.Excused || e.deathCheck == verifying {
 		return false
 	}
+
+	// A member that has recently proved to be running is not checked again.
 	if (e.deathCheck == refuted && e.silence < t.cfg.Fail+downPingInterval) || now.Sub(e.renewed) < RenewalValidity {
 		return false
 	}
+
 	e.deathCheck = verifying
 	return true
 }
@@ -50,6 +53,7 @@ func (t *Table) Refute(id string, now time.Time) {
 	if e == nil || id == t.self || e.Linked || e.Left {
 		return
 	}
+
 	if e.Dead {
 		e.Dead = false
 		e.Failed = true
@@ -58,6 +62,7 @@ func (t *Table) Refute(id string, now time.Time) {
 	if e.deathCheck == verifying || e.Failed {
 		e.deathCheck = refuted
 	}
+
 	t.setForgotten(e, false)
 	e.Seen = now
 	e.silence = 0
@@ -80,7 +85,7 @@ func (t *Table) MarkDead(id, cause string, now time.Time) {
 		e.Dead = true
 		e.Cause = cause
 		e.deathCheck = unchecked
-		e.Left = !e.leftAt.IsZero()
+		e.Left = !e.leftAt.IsZero() // a peer has reported its leave; see ReportLeft
 	}
 }
 
@@ -93,6 +98,8 @@ func (t *Table) Forget(id string, now time.Time) {
 	}
 }
 
+// setForgotten sets e.Forgotten. A change does not alter the state, so it is noted for Refresh
+// here.
 func (t *Table) setForgotten(e *Member, forgotten bool) {
 	if e.Forgotten != forgotten {
 		e.Forgotten = forgotten
@@ -121,8 +128,9 @@ func (t *Table) Replaced() map[string]bool {
 		}
 	}
 	slices.SortFunc(all, func(a, b *Member) int { return strings.Compare(a.ID, b.ID) })
+
 	replaced := map[string]bool{}
-	used := map[string]bool{}
+	used := map[string]bool{} // the processes that have replaced a member
 	match := func(succeeds func(e, o *Member) bool) {
 		for _, e := range all {
 			if !e.Down() || e.Forgotten || replaced[e.ID] {
@@ -133,6 +141,7 @@ func (t *Table) Replaced() map[string]bool {
 			}
 		}
 	}
+
 	match(func(e, o *Member) bool { return e.Addr != "" && o.Addr == e.Addr && (o.InView || o.ID > e.ID) })
 	match(func(e, o *Member) bool {
 		// A successor has the lower ID if the member's clock was far ahead.

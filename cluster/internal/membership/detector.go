@@ -9,8 +9,10 @@ import (
 const Tick = 100 * time.Millisecond
 
 const (
-	// a later tick counts as this long, because the delay is this node's own
-	maxTick          = 3 * Tick
+	// maxTick is the most that one tick adds to a silence. If a tick comes later than that, the delay
+	// is this node's own.
+	maxTick = 3 * Tick
+	// downPingInterval separates the pings of a member that is dead or failed.
 	downPingInterval = time.Second
 )
 
@@ -40,11 +42,13 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 	elapsed = min(elapsed, maxTick)
 	t.watchAllLeft = max(0, t.watchAllLeft-elapsed)
 	before, after := t.neighbors()
+
 	var suspects []*Member
 	for id, e := range t.members {
 		if id == t.self || e.Left || (e.Dead && e.Forgotten) {
 			continue
 		}
+
 		wasSilence := e.silence
 		wasUnresponsive := e.unresponsive
 		e.Watched = t.watchAllLeft > 0 || id == before || id == after || !e.InView || !e.Linked
@@ -53,12 +57,14 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 			e.silence = 0
 			e.unresponsive = 0
 		}
+
 		if e.Down() {
 			if e.unresponsive/downPingInterval != wasUnresponsive/downPingInterval {
 				ping = append(ping, id)
 			}
 			continue
 		}
+
 		to, wasOverdue := t.Timeouts(e), e.overdue
 		e.overdue = e.unresponsive >= to.Query
 		if e.silence >= to.Ping || (!e.InView && wasSilence == 0) {
@@ -68,9 +74,11 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 			suspects = append(suspects, e)
 		}
 	}
+
 	if len(suspects) == 0 {
 		return ping, nil
 	}
+
 	t.watchAll(nil)
 	ask = map[string][]string{}
 	for _, e := range suspects {
@@ -90,6 +98,7 @@ func (e *Member) observe(now time.Time, elapsed time.Duration, a Activity) {
 		e.silence += elapsed
 		e.unresponsive += elapsed
 	}
+
 	idle := !e.Watched && !a.Overdue
 	if idle || a.Datagrams > was.Datagrams || a.Reads > was.Reads {
 		e.silence = 0
@@ -124,6 +133,7 @@ func (t *Table) watchAll(suspects []string) {
 		if e.Watched || !e.InView || id == t.self {
 			continue
 		}
+
 		assumed := t.cfg.Query * 2 / 3
 		if slices.Contains(suspects, id) {
 			assumed = t.cfg.Query

@@ -31,7 +31,7 @@ type Info struct {
 	Lost              []string          `json:",omitempty"` // members that the sender cannot reach
 	Forgot            []string          `json:",omitempty"` // members that an operator has forgotten
 	Flags             []Flag            `json:",omitempty"`
-	Serving           *serving.Report   `json:",omitempty"` // nil in the first two releases
+	Serving           *serving.Report   `json:",omitempty"` // nil in release 0.1.0
 }
 
 // Flag is the wire form of a cluster-wide flag.

@@ -11,11 +11,13 @@ func (t *Table) ReportLeft(id string, ago time.Duration, now time.Time) {
 	if ago < 0 || ago > Retention || id == t.self || (e != nil && e.Left) || (e == nil && len(t.members) >= maxReported) {
 		return
 	}
+
 	e = t.getOrAdd(id, now)
 	e.leftAt = now.Add(-ago)
 	if e.Linked {
 		return // The link may be stale. MarkDead applies the report in that case.
 	}
+
 	e.Left = true
 	e.InGossip = false
 	if e.Info == nil {

@@ -30,11 +30,11 @@ type Table struct {
 	cfg          Config
 	self         string
 	members      map[string]*Member
-	view         []string // the members with InView, sorted
-	changed      []string // since the last Refresh
-	returns      uint64
-	crashes      uint64
-	settled      bool
+	view         []string      // the members with InView, sorted
+	changed      []string      // since the last Refresh
+	returns      uint64        // see Returns
+	crashes      uint64        // see Crashes
+	settled      bool          // see Settle
 	resumed      time.Time     // the end of this process's last pause
 	graceEnd     time.Time     // no member is failed before this time
 	watchAllLeft time.Duration // how much longer all members are watched
@@ -58,6 +58,7 @@ func (t *Table) GossipJoin(id, addr string, now time.Time) {
 	if id == t.self || e.Left {
 		return
 	}
+
 	if !e.InGossip {
 		e.Joined = now
 		t.changed = append(t.changed, id)
@@ -65,6 +66,7 @@ func (t *Table) GossipJoin(id, addr string, now time.Time) {
 	if e.GossipFailed {
 		t.setForgotten(e, false)
 	}
+
 	e.InGossip, e.GossipFailed, e.Addr = true, false, cmp.Or(e.Addr, addr)
 	e.Seen = now
 }
@@ -110,10 +112,12 @@ func (t *Table) SetInfo(in *Info, now time.Time) {
 	if in.ID == t.self || (e.Info != nil && in.Revision < e.Info.Revision) {
 		return
 	}
+
 	if e.Info == nil {
 		e.silence = 0
 		e.agreeing = nil // its timeouts shrink before the next tick counts this traffic
 	}
+
 	e.Info, e.Seen, e.Addr = in, now, cmp.Or(in.Addr, e.Addr)
 	e.Left = e.Left || in.Left
 	e.Excluded = false // the handshake has informed it
@@ -141,6 +145,7 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 		if id != t.self && !e.Left {
 			t.applyTimeouts(e, now)
 		}
+
 		was := e.State
 		inView := e.InView
 		e.State = t.state(e, now)
@@ -156,11 +161,14 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 				t.crashes++
 			}
 		}
+
 		e.Excluded = e.Excluded || (t.settled && !(Present(was) && Present(e.State)))
+
 		// A joining member waits for its Info, so that its tags are known when it enters the view.
 		waited := !t.cfg.RequireLink && !t.exempt(e) && e.activity.Datagrams > 0 &&
 			now.Sub(e.First) >= joinGrace
 		e.InView = Present(e.State) && (inView || e.Info != nil || waited)
+
 		expired := !inView && !e.InView && now.Sub(e.Since) > Retention && now.Sub(e.Seen) > Retention
 		if expired {
 			delete(t.members, id)
@@ -169,9 +177,11 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 			t.changed = append(t.changed, id)
 		}
 	}
+
 	if len(t.changed) == 0 {
 		return nil
 	}
+
 	t.view = t.view[:0]
 	for id, e := range t.members {
 		if e.InView {
@@ -179,6 +189,7 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 		}
 	}
 	slices.Sort(t.view)
+
 	changed = t.changed
 	t.changed = nil
 	slices.Sort(changed)
@@ -191,6 +202,7 @@ func (t *Table) applyTimeouts(e *Member, now time.Time) {
 	if !e.Linked && !e.Dead && now.Sub(e.renewed) >= RenewalValidity && t.Superseded(e.ID) {
 		t.MarkDead(e.ID, "its address belongs to another process now", now)
 	}
+
 	switch {
 	case e.Down():
 		if !Present(e.State) && min(now.Sub(e.Since), now.Sub(e.Seen)) >= t.cfg.ForgetAfter {

@@ -34,9 +34,11 @@ func (t *Table) Timeouts(e *Member) Timeouts {
 	trip := e.roundTrip
 	to.Fail += t.ownDelay
 	to.Link += t.ownDelay
+
 	if trip == 0 || (!e.Database && !hostaddr.IsPlaceholder(e.Addr) && !hostaddr.IsPlaceholder(t.members[t.self].Addr)) {
 		return to
 	}
+
 	to.Link = max(to.Link, to.Link/2+roundTripsPerLink*trip)
 	if e.Info == nil {
 		trip *= 2 // it sends no heartbeats yet, and a ping needs a channel first

@@ -30,6 +30,7 @@ func List(ifaces []net.Interface) []net.IP {
 			}
 		}
 	}
+
 	routes4, _ := os.ReadFile("/proc/net/route")
 	routes6, _ := os.ReadFile("/proc/net/ipv6_route")
 	return rank(all, string(routes4), string(routes6))
@@ -39,6 +40,7 @@ func List(ifaces []net.Interface) []net.IP {
 var hostLocal = regexp.MustCompile(
 	`^(docker|br-[0-9a-f]{12}$|podman|cni|virbr|lx[cd]br|vboxnet|vmnet|kube-ipvs)`)
 
+// rank sorts the addresses as List describes, given the texts of the two routing tables.
 func rank(all []address, routes4, routes6 string) []net.IP {
 	default4, default6 := layout4.defaultInterface(routes4), layout6.defaultInterface(routes6)
 	penalty := func(a address) int {
@@ -56,6 +58,7 @@ func rank(all []address, routes4, routes6 string) []net.IP {
 		}
 		return n + 1
 	}
+
 	slices.SortStableFunc(all, func(a, b address) int { return penalty(a) - penalty(b) })
 	ips := make([]net.IP, len(all))
 	for i, a := range all {

@@ -85,12 +85,14 @@ type topic struct {
 	handlers []*registration
 }
 
+// registration is one call of Handle, HandleInline or HandleFallback.
 type registration struct {
 	fn       Handler
 	inline   bool // runs in Deliver
-	fallback bool // yields to every other handler
+	fallback bool // used only while the topic has no other handler
 }
 
+// parking holds the messages of a topic that has never had a handler.
 type parking struct {
 	items []Message
 	bytes int
@@ -109,6 +111,7 @@ func New(cfg Config) *Inbox {
 	return b
 }
 
+// reportHandler handles serving.HandlersTopic. It responds whether the named topic has a handler.
 func (b *Inbox) reportHandler(_ context.Context, _ string, name []byte) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -136,10 +139,12 @@ func (b *Inbox) Close() {
 		q.end()
 		delete(b.queues, k)
 	}
+
 	parked := b.parked
 	b.parked = map[string]*parking{}
 	b.parkedBytes = 0
 	b.mu.Unlock()
+
 	for _, p := range parked {
 		for i := range p.items {
 			b.refuse(p.items[i], b.cfg.ErrClosed)
@@ -172,6 +177,8 @@ func (b *Inbox) Handles(name string) bool {
 	return t != nil && len(t.handlers) > 0 && !t.current.Load().fallback
 }
 
+// register adds a handler to a topic, and queues the topic's parked messages for it. The last of
+// topic.handlers is the current one, so a fallback goes to the front.
 func (b *Inbox) register(name string, r *registration) (stop func()) {
 	b.mu.Lock()
 	t := b.topics[name]
@@ -179,12 +186,14 @@ func (b *Inbox) register(name string, r *registration) (stop func()) {
 		t = &topic{name: name}
 		b.topics[name] = t
 	}
+
 	if r.fallback {
 		t.handlers = append([]*registration{r}, t.handlers...)
 	} else {
 		t.handlers = append(t.handlers, r)
 	}
 	t.current.Store(t.handlers[len(t.handlers)-1])
+
 	if p := b.parked[name]; p != nil {
 		delete(b.parked, name)
 		b.parkedBytes -= p.bytes
@@ -193,6 +202,7 @@ func (b *Inbox) register(name string, r *registration) (stop func()) {
 		}
 	}
 	b.mu.Unlock()
+
 	return sync.OnceFunc(func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -251,11 +261,13 @@ func (b *Inbox) Deliver(name string, d Message) {
 		d.Payload = clonePayload(d.Payload) // not under the lock
 		b.mu.Lock()
 	}
+
 	t := b.topics[name]
 	switch {
 	case b.closed.Load():
 		b.mu.Unlock()
 		b.refuse(d, b.cfg.ErrClosed)
+
 	case t == nil:
 		awaited := !d.isRequest() || b.awaitsHandlerLocked(name)
 		ok := awaited && b.parkLocked(name, d, owned)
@@ -267,6 +279,7 @@ func (b *Inbox) Deliver(name string, d Message) {
 		if !ok {
 			b.refuse(d, b.cfg.ErrNoHandler)
 		}
+
 	case t.current.Load() == nil:
 		b.dropped++
 		b.mu.Unlock()
@@ -275,6 +288,7 @@ func (b *Inbox) Deliver(name string, d Message) {
 			d.Credit = nil
 		}
 		b.refuse(d, b.cfg.ErrNoHandler)
+
 	default:
 		if r := t.current.Load(); r.inline && b.spawn != nil {
 			if q := b.queues[queueKey{d.From, name}]; q == nil || q.isIdle() {
@@ -301,6 +315,7 @@ func (b *Inbox) Call(from, name string, fn func()) {
 	if t == nil || b.closed.Load() {
 		return
 	}
+
 	q := b.queueLocked(from, t)
 	q.mu.Lock()
 	q.fill.add(item{
@@ -325,8 +340,8 @@ func (b *Inbox) refuse(d Message, err error) {
 }
 
 // awaitsHandlerLocked reports whether a request should wait for the first handler of its topic. The
-// library's parts start together with the node, so one that is missing afterwards is not run here. A
-// cache never needs earlier requests, because it is emptied before its first use.
+// library's parts start together with the node, so one that is missing afterwards is not run here.
+// A cache never needs earlier requests, because it is emptied before its first use.
 func (b *Inbox) awaitsHandlerLocked(topic string) bool {
 	starting := b.spawn == nil || time.Since(b.started) < parkRequestTimeout
 	return !strings.HasPrefix(topic, "nines.") || (starting && !strings.HasPrefix(topic, "nines.cache."))
@@ -342,10 +357,12 @@ func (b *Inbox) parkLocked(topic string, d Message, owned bool) bool {
 		p = &parking{}
 		b.parked[topic] = p
 	}
+
 	n := len(d.Payload) + 128
 	if p.bytes+n > maxParkedPerTopic || b.parkedBytes+n > maxParkedTotal {
 		return false
 	}
+
 	if !owned {
 		d.Payload = bytes.Clone(d.Payload)
 	}
@@ -373,6 +390,7 @@ func (b *Inbox) Sweep(now time.Time) (lost []string) {
 				keep = append(keep, d)
 				continue
 			}
+
 			drop = append(drop, d)
 			p.bytes -= len(d.Payload) + 128
 			b.parkedBytes -= len(d.Payload) + 128
@@ -384,12 +402,14 @@ func (b *Inbox) Sweep(now time.Time) (lost []string) {
 				}
 			}
 		}
+
 		clear(p.items[len(keep):])
 		p.items = keep
 		if len(keep) == 0 {
 			delete(b.parked, topic)
 		}
 	}
+
 	for k, q := range b.queues {
 		if q.endIfIdle() {
 			delete(b.queues, k)
@@ -397,6 +417,7 @@ func (b *Inbox) Sweep(now time.Time) (lost []string) {
 	}
 	spawn := b.spawn
 	b.mu.Unlock()
+
 	if len(drop) > 0 {
 		spawn(func() { // Respond may block
 			for _, d := range drop {
@@ -420,6 +441,7 @@ func (b *Inbox) call(from string, t *topic, it *item) {
 	case !it.skipHandler:
 		response, err = r.fn(b.ctx, from, it.payload)
 	}
+
 	switch {
 	case it.reply != nil:
 		it.reply(response, err)

@@ -67,6 +67,7 @@ func clonePayload(b []byte) []byte {
 	if len(b) <= maxCopy {
 		return bytes.Clone(b)
 	}
+
 	clone := make([]byte, 0, len(b))
 	for piece := range slices.Chunk(b, maxCopy) {
 		clone = append(clone, piece...)
@@ -91,6 +92,7 @@ func (x *batch) add(it item, owned bool) {
 		x.items = append(x.items, it)
 		return
 	}
+
 	b := x.alloc(itemHeader + n)
 	binary.LittleEndian.PutUint64(b, uint64(n))
 	copy(b[itemHeader:], it.payload)
@@ -107,6 +109,8 @@ func (x *batch) alloc(n int) []byte {
 	return x.chunk[at:]
 }
 
+// grow starts a chunk with room for n bytes. Sizes double up to chunkBytes, and only chunks of that
+// size come from the pool.
 func (x *batch) grow(n int) {
 	if len(x.chunk) > 0 {
 		x.full = append(x.full, x.chunk)
@@ -126,6 +130,7 @@ func (x *batch) each(fn func(it *item)) {
 		if i < len(x.full) {
 			b = x.full[i]
 		}
+
 		for len(b) > 0 {
 			h := binary.LittleEndian.Uint64(b)
 			b = b[itemHeader:]
@@ -146,6 +151,7 @@ func (x *batch) reset() {
 	x.items, x.chunk = x.items[:0], x.chunk[:0]
 	x.count = 0
 	x.credit = nil
+
 	for i, c := range x.full {
 		if cap(c) == chunkBytes {
 			chunkPool.Put((*[chunkBytes]byte)(c[:chunkBytes]))
@@ -218,6 +224,7 @@ func (q *queue) next(work *batch) bool {
 		<-q.wake
 		q.mu.Lock()
 	}
+
 	*work, q.fill = q.fill, *work
 	q.mu.Unlock()
 	return true
@@ -237,6 +244,7 @@ func (b *Inbox) run(q *queue) {
 		}
 		unreleased += Cost(q.topic.name, it.payload)
 	}
+
 	for q.next(&work) {
 		work.each(handle)
 		credit.release(unreleased)

@@ -33,6 +33,7 @@ func (w *Writer) TryAdd(topic, payload []byte, id uint64) bool {
 			return false
 		}
 	}
+
 	size := Cost(w.q.topic.name, payload)
 	if w.reserved < size {
 		if !w.credit.TryAcquire(max(size, reserveStep)) {
@@ -40,6 +41,7 @@ func (w *Writer) TryAdd(topic, payload []byte, id uint64) bool {
 		}
 		w.reserved += max(size, reserveStep)
 	}
+
 	if !w.locked {
 		w.q.mu.Lock()
 		w.locked = true
@@ -49,6 +51,7 @@ func (w *Writer) TryAdd(topic, payload []byte, id uint64) bool {
 		w.q = nil
 		return false
 	}
+
 	w.reserved -= size
 	w.q.fill.add(item{payload: payload, id: id, credit: w.credit}, false)
 	return true
@@ -68,9 +71,11 @@ func (w *Writer) Add(ctx context.Context, topic string, payload []byte, id uint6
 	w.Flush()
 	w.credit.release(w.reserved) // a large message may need the whole credit
 	w.reserved = 0
+
 	if err := w.credit.Acquire(ctx, Cost(topic, payload)); err != nil {
 		return err
 	}
+
 	w.before()
 	w.inbox.Deliver(topic, Message{From: w.from, Payload: payload, ID: id, Credit: w.credit})
 	return nil

@@ -60,6 +60,7 @@ func NewDatagrams(sender, cluster string, keys [][]byte) (*Datagrams, error) {
 	if len(cluster) > 255 {
 		return nil, fmt.Errorf("seal: cluster name has %d bytes; use at most 255", len(cluster))
 	}
+
 	d := &Datagrams{sender: sender, cluster: cluster, senders: make(map[string]*senderState)}
 	binary.BigEndian.PutUint64(d.salt[:8], uint64(time.Now().UnixNano()))
 	rand.Read(d.salt[8:])
@@ -74,6 +75,7 @@ func (d *Datagrams) SetKeys(keys [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return err
 	}
+
 	s := &sealer{}
 	if len(keys) > 0 {
 		var err error
@@ -81,6 +83,7 @@ func (d *Datagrams) SetKeys(keys [][]byte) error {
 			return err
 		}
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.keys = slices.Clone(keys)
@@ -116,12 +119,14 @@ func (d *Datagrams) Seal(dst, plaintext []byte) []byte {
 	if aead == nil {
 		kind = datagramPlain
 	}
+
 	seq := d.seq.Add(1)
 	start := len(dst)
 	dst = append(dst, kind, byte(len(d.sender)))
 	dst = append(dst, d.sender...)
 	dst = append(dst, d.salt[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, seq)
+
 	if aead == nil {
 		dst = append(dst, byte(len(d.cluster)))
 		dst = append(dst, d.cluster...)
@@ -162,12 +167,15 @@ func (d *Datagrams) Open(dst, packet []byte) (plaintext []byte, sender string, e
 	} else if plaintext, err = d.decrypt(dst, sender, salt, seq, body, packet[:header]); err != nil {
 		return nil, sender, err
 	}
+
 	if !d.acceptSequence(sender, salt, seq) {
 		return nil, sender, ErrReplay
 	}
 	return plaintext, sender, nil
 }
 
+// decrypt tries each key on the body of a datagram. Derived keys are cached only for a sender whose
+// earlier datagram was authentic.
 func (d *Datagrams) decrypt(dst []byte, sender string, salt [saltSize]byte, seq uint64, body, header []byte) (_ []byte, err error) {
 	d.mu.Lock()
 	keys := d.keys
@@ -184,6 +192,7 @@ func (d *Datagrams) decrypt(dst []byte, sender string, salt [saltSize]byte, seq 
 	if err != nil {
 		return nil, err
 	}
+
 	for i, key := range keys {
 		aead := cipher.AEAD(nil)
 		if aeads != nil {
@@ -202,6 +211,7 @@ func (d *Datagrams) decrypt(dst []byte, sender string, salt [saltSize]byte, seq 
 func (d *Datagrams) acceptSequence(sender string, salt [saltSize]byte, seq uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	st := d.senders[sender]
 	switch {
 	case st == nil:
@@ -212,11 +222,12 @@ func (d *Datagrams) acceptSequence(sender string, salt [saltSize]byte, seq uint6
 		d.senders[sender] = st
 	case st.salt == salt:
 	case string(salt[:]) > string(st.salt[:]):
-		// the sender has restarted: salts begin with the start time
+		// The sender has restarted, because salts begin with the start time.
 		*st = senderState{salt: salt, aeads: make([]cipher.AEAD, len(d.keys))}
 	default:
 		return false
 	}
+
 	st.last = time.Now()
 	return st.accept(seq)
 }
@@ -233,12 +244,14 @@ func (d *Datagrams) dropOldestLocked() {
 	delete(d.senders, oldest)
 }
 
+// datagramAEAD returns the cipher of one sender, whose key derives from a cluster key and the salt.
 func datagramAEAD(key []byte, salt [saltSize]byte, cluster, sender string) (cipher.AEAD, error) {
 	info := "nines datagram 1\x00" + string(byte(len(cluster))) + cluster + sender
 	sub, err := hkdf.Key(sha256.New, key, salt[:], info, 32)
 	if err != nil {
 		return nil, fmt.Errorf("seal: %w", err)
 	}
+
 	block, err := aes.NewCipher(sub)
 	if err != nil {
 		return nil, fmt.Errorf("seal: %w", err)

@@ -64,6 +64,7 @@ func (id *Identity) verifyChain(state tls.ConnectionState, at time.Time) error {
 	if len(state.PeerCertificates) == 0 {
 		return fmt.Errorf("%w: the peer presented no certificate", ErrCertificate)
 	}
+
 	chains, err := id.chains(state.PeerCertificates, at)
 	if err != nil {
 		return fmt.Errorf("%w: the peer's certificate is not signed by a trusted authority (or the peer runs without certificates): %w", ErrCertificate, err)
@@ -99,6 +100,7 @@ func (id *Identity) verifyName(cert *x509.Certificate, name string) error {
 		}
 		return nil
 	}
+
 	var uris []string
 	for _, u := range cert.URIs {
 		uris = append(uris, u.String())
@@ -114,6 +116,7 @@ func (id *Identity) verifyName(cert *x509.Certificate, name string) error {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("%w: the peer's certificate is for %.200q, which matches none of the names %q",
 		ErrCertificate, slices.Concat(cert.DNSNames, uris), id.Names)
 }
@@ -147,6 +150,7 @@ func (id *Identity) Check() error {
 	if c == nil || len(c.Certificate) == 0 {
 		return errors.New("there is none")
 	}
+
 	var presented []*x509.Certificate
 	for _, der := range c.Certificate {
 		x, err := x509.ParseCertificate(der)
@@ -155,6 +159,7 @@ func (id *Identity) Check() error {
 		}
 		presented = append(presented, x)
 	}
+
 	leaf := presented[0]
 	id.validity.Store(&Validity{Leaf: leaf, Limit: id.firstToExpire(presented)})
 	if !isKeyOf(leaf, c.PrivateKey) {
@@ -187,6 +192,7 @@ func (id *Identity) Validity() *Validity { return id.validity.Load() }
 func (id *Identity) firstToExpire(presented []*x509.Certificate) *x509.Certificate {
 	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 	issued := slices.MaxFunc(presented, func(a, b *x509.Certificate) int { return a.NotBefore.Compare(b.NotBefore) })
+
 	for _, at := range []time.Time{time.Now(), issued.NotBefore} {
 		chains, _ := id.chains(presented, at)
 		var limits []*x509.Certificate

@@ -53,10 +53,12 @@ func NewStreams(cluster string, keys [][]byte) (*Streams, error) {
 	if len(cluster) > 255 {
 		return nil, fmt.Errorf("seal: cluster name has %d bytes; use at most 255", len(cluster))
 	}
+
 	s := &Streams{cluster: cluster}
 	if err := s.SetKeys(keys); err != nil {
 		return nil, err
 	}
+
 	cert, err := selfSigned()
 	if err != nil {
 		return nil, fmt.Errorf("seal: certificate: %w", err)
@@ -73,6 +75,7 @@ func (s *Streams) SetKeys(keys [][]byte) error {
 	if len(keys) > maxKeys {
 		return fmt.Errorf("seal: %d keys; use at most %d", len(keys), maxKeys)
 	}
+
 	keys = slices.Clone(keys)
 	s.keys.Store(&keys)
 	return nil
@@ -95,11 +98,13 @@ func (s *Streams) Server(ctx context.Context, conn net.Conn) (net.Conn, error) {
 func (s *Streams) runHandshake(ctx context.Context, conn net.Conn, do func(context.Context, net.Conn, [][]byte) (net.Conn, error)) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout+slack.Of(conn))
 	defer cancel()
+
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	out, err := do(ctx, conn, *s.keys.Load())
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}
+
 	if err != nil {
 		conn.Close()
 		if ctx.Err() != nil && !isRefusal(err) {
@@ -123,6 +128,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if len(keys) == 0 || s.plaintext == SendPlaintext {
 		return conn, s.plainClient(conn)
 	}
+
 	own, err := s.certificate()
 	if err != nil {
 		return nil, err
@@ -142,6 +148,8 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if err != nil {
 		return nil, err
 	}
+
+	// Send a proof for each key.
 	msg := append([]byte(streamMagic), byte(len(s.cluster)))
 	msg = append(msg, s.cluster...)
 	mutual := s.usesCertificates(requested)
@@ -163,6 +171,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if _, err := tc.Write(msg); err != nil {
 		return nil, err
 	}
+
 	status, cluster, err := readStatus(tc)
 	if err != nil {
 		return nil, err
@@ -173,10 +182,12 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if status == statusCertificate {
 		return nil, ErrOwnCertificate
 	}
+
 	var theirs [proofSize]byte
 	if _, err := io.ReadFull(tc, theirs[:]); err != nil {
 		return nil, err
 	}
+
 	common := slices.IndexFunc(keys, func(k []byte) bool {
 		return hmac.Equal(theirs[:], proof(k, "server", cluster, exporter))
 	})
@@ -186,6 +197,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if status != statusOK || cluster != s.cluster {
 		return nil, fmt.Errorf("%w: the peer belongs to %q, this process to %q", ErrCluster, cluster, s.cluster)
 	}
+
 	if mutual {
 		name, err := readString(tc)
 		if err != nil {
@@ -203,6 +215,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if len(keys) == 0 {
 		return conn, s.plainServer(conn)
 	}
+
 	if s.plaintext != RefusePlaintext {
 		peeked, err := peek(conn)
 		if err != nil {
@@ -213,6 +226,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 		}
 		conn = peeked
 	}
+
 	own, err := s.certificate()
 	if err != nil {
 		return nil, err
@@ -226,6 +240,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if s.identity != nil {
 		cfg.ClientAuth = tls.RequestClientCert // verified below, so that a refusal can be reported
 	}
+
 	tc := tls.Server(conn, cfg)
 	exporter, err := handshake(ctx, tc)
 	if errors.Is(err, ErrKey) {
@@ -234,6 +249,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if err != nil {
 		return nil, err
 	}
+
 	cluster, err := readMagicCluster(tc)
 	if err != nil {
 		return nil, err
@@ -250,6 +266,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	case count == 0 || count > maxKeys:
 		return nil, fmt.Errorf("%w: %d proofs", ErrFormat, count)
 	}
+
 	proofs := make([]byte, int(count)*proofSize)
 	if _, err := io.ReadFull(tc, proofs); err != nil {
 		return nil, err
@@ -260,6 +277,8 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 			return nil, err
 		}
 	}
+
+	// Find a key that both sides have, and respond.
 	var common []byte
 	for _, k := range keys {
 		want := proof(k, "client", cluster, exporter)
@@ -283,6 +302,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 			return nil, fmt.Errorf("the peer at %v: %w", conn.RemoteAddr(), err)
 		}
 	}
+
 	msg := append([]byte(streamMagic), byte(len(s.cluster)))
 	msg = append(msg, s.cluster...)
 	msg = append(msg, status)
@@ -322,15 +342,19 @@ func handshake(ctx context.Context, tc *tls.Conn) (exporter []byte, err error) {
 		}
 		return nil, fmt.Errorf("tls: %w", err)
 	}
+
 	state := tc.ConnectionState()
 	return state.ExportKeyingMaterial("EXPORTER-nines-stream-1", nil, 32)
 }
 
+// plainClient performs the dialer's side of a handshake without keys, which only compares the
+// cluster names.
 func (s *Streams) plainClient(conn net.Conn) error {
 	msg := append([]byte(streamMagic), byte(len(s.cluster)))
 	if _, err := conn.Write(append(msg, s.cluster...)); err != nil {
 		return err
 	}
+
 	status, cluster, err := readStatus(conn)
 	switch {
 	case errors.Is(err, ErrFormat) || (err == nil && status == statusPlain):
@@ -343,6 +367,7 @@ func (s *Streams) plainClient(conn net.Conn) error {
 	return nil
 }
 
+// plainServer performs the acceptor's side of the handshake of plainClient.
 func (s *Streams) plainServer(conn net.Conn) error {
 	cluster, err := readMagicCluster(conn)
 	if errors.Is(err, ErrFormat) {
@@ -354,6 +379,7 @@ func (s *Streams) plainServer(conn net.Conn) error {
 	} else if err != nil {
 		return err
 	}
+
 	status := byte(statusOK)
 	if cluster != s.cluster {
 		status = statusCluster
@@ -369,6 +395,7 @@ func (s *Streams) plainServer(conn net.Conn) error {
 	return nil
 }
 
+// readMagicCluster reads streamMagic and the cluster name that follows it.
 func readMagicCluster(r io.Reader) (string, error) {
 	var head [len(streamMagic) + 1]byte
 	if _, err := io.ReadFull(r, head[:len(streamMagic)]); err != nil {
@@ -377,6 +404,7 @@ func readMagicCluster(r io.Reader) (string, error) {
 	if string(head[:len(streamMagic)]) != streamMagic {
 		return "", ErrFormat
 	}
+
 	if _, err := io.ReadFull(r, head[len(streamMagic):]); err != nil {
 		return "", err
 	}
@@ -440,6 +468,7 @@ func (s *Streams) Trusts(c net.Conn) bool {
 	if !ok {
 		return len(keys) == 0 || s.plaintext != RefusePlaintext
 	}
+
 	// Expiry alone does not end a stream: a missed renewal would split the whole cluster at once.
 	justVerified := time.Since(t.opened) < time.Second
 	if t.mutual && !justVerified && s.identity.verifyChain(t.ConnectionState(), t.opened) != nil {
@@ -455,6 +484,7 @@ func selfSigned() (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
+
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
 		NotBefore:    time.Unix(0, 0), // the validity is never checked

@@ -11,6 +11,7 @@ func (w *window) accept(seq uint64) bool {
 	if seq == 0 {
 		return false
 	}
+
 	if w.top == 0 { // reject all sequences below the first
 		for i := range w.bits {
 			w.bits[i] = ^uint64(0)
@@ -18,6 +19,7 @@ func (w *window) accept(seq uint64) bool {
 		w.top = seq
 		return true
 	}
+
 	switch {
 	case seq > w.top:
 		if seq-w.top >= Window {

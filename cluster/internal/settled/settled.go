@@ -13,6 +13,7 @@ import (
 func Wait(ctx context.Context, n *cluster.Node) error {
 	changed := make(chan struct{}, 1)
 	defer n.Notify(changed)()
+
 	for n.Alive() == nil {
 		if err := n.Check(ctx); errors.Is(err, cluster.ErrClosed) {
 			return err

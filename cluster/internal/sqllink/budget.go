@@ -18,7 +18,7 @@ const (
 type budget struct {
 	rate     int           // bytes per second
 	hold     time.Duration // how long the budget counts as exhausted
-	trickle  bool
+	trickle  bool          // the table is too large, so trickleRate applies
 	tokens   float64
 	refilled time.Time
 
@@ -32,11 +32,13 @@ func (b *budget) grant(wanted int, now time.Time) int {
 	if b.trickle {
 		rate = min(rate, trickleRate)
 	}
+
 	b.tokens = min(rate/10, b.tokens+rate*now.Sub(b.refilled).Seconds())
 	b.refilled = now
 	if wanted == 0 || float64(wanted) <= b.tokens {
 		return wanted
 	}
+
 	if now.Sub(b.shortAt) > shortageGap {
 		b.shortSince = now
 	}

@@ -35,7 +35,7 @@ type channel struct {
 	created time.Time
 	used    time.Time     // when the last row was sent or read
 	wrote   time.Time     // when the last row was sent
-	pace    time.Duration // of the peer's statements
+	pace    time.Duration // how long a statement takes at the peer
 
 	openingDue bool // the opening row has not been sent yet
 	open       bool // a row from the peer has arrived
@@ -78,6 +78,7 @@ func (c *channel) backlog() (streams, bytes int) {
 	if c.inFlight >= window {
 		return 0, 0
 	}
+
 	for _, s := range c.streams {
 		if n := s.out.Len(); n > 0 {
 			streams = streams + 1
@@ -92,6 +93,7 @@ func (c *channel) due(now time.Time) bool {
 	if c.openingDue || len(c.loose) > 0 || (!c.ackBy.IsZero() && !now.Before(c.ackBy)) {
 		return true
 	}
+
 	for _, s := range c.streams {
 		if (s.out.Len() > 0 && c.inFlight < window) || (s.out.Len() == 0 && s.closed) {
 			return true
@@ -107,12 +109,14 @@ func (c *channel) nextRow(flags byte, share int, now time.Time) (r row, ok bool)
 	header := len(b)
 	b = append(b, c.loose...)
 	c.loose = nil
+
 	if c.inFlight >= window {
 		share = 0
 	}
 	for _, s := range c.streams {
 		b = s.appendFramesLocked(b, share)
 	}
+
 	if len(b) == header && (c.ackBy.IsZero() || now.Before(c.ackBy)) {
 		return row{}, false
 	}
@@ -185,6 +189,8 @@ func (c *channel) receive(e *Endpoint, r row, now time.Time) (flags byte, err er
 	return m.flags, nil
 }
 
+// handleFrame applies one frame from the peer. It closes a new stream that nobody accepts, and one
+// whose reader has fallen too far behind.
 func (c *channel) handleFrame(e *Endpoint, f frame) {
 	switch s := c.streams[f.stream]; {
 	case f.kind == frameDatagram:
@@ -221,5 +227,5 @@ func (c *channel) leftovers() []span {
 	return spans
 }
 
-// lastRow returns the row that tells the peer that this side has closed the channel.
+// lastRow returns the row that informs the peer that this side has closed the channel.
 func (c *channel) lastRow() row { return row{c.out, c.sent + 1, encodeHeader(flagLast, c.read)} }

@@ -41,4 +41,9 @@
 // those arrive, an idle process without a port makes one statement for each heartbeat (schedule.go).
 // A process that has been quiet may then make a few inserts without the usual pause between them.
 // A process listens on a pgx connection of its pool (notify.go), or with a Listener (listener.go).
+//
+// # Locks
+//
+// Endpoint.mu guards all channels and streams. It is held neither during a statement nor during a
+// call of Config.MayOpen or Config.Runs.
 package sqllink

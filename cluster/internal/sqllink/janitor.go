@@ -44,6 +44,7 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 	var swept, measured time.Time
 	var written uint64 // the counter's value at the last measurement
 	tooLarge := false
+
 	for backoff.Sleep(ctx, janitorTick) == nil {
 		now := time.Now()
 		total := j.table.counters.writtenBytes.Load()
@@ -53,10 +54,12 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 				j.log.Debug("old rows of links were not deleted", "err", err)
 			}
 		}
+
 		vacuum := j.table.dialect == dialect.Postgres && now.After(j.vacuumAt) && total-j.vacuumed >= j.vacuumBytes()
 		if !vacuum && total-written < j.vacuumBytes()/16 && (!tooLarge || now.Sub(measured) < retryInterval) {
 			continue
 		}
+
 		written = total
 		measured = now
 		size, err := j.measure(ctx, vacuum)
@@ -87,6 +90,7 @@ func (j *janitor) sweep(ctx context.Context) (spans []span, err error) {
 		spans = append(spans, s)
 		return err
 	})
+
 	if err == nil && len(spans) > 0 {
 		_, err = t.run(ctx, t.pool("janitor"), t.delete(spans))
 	}
@@ -104,6 +108,7 @@ func (j *janitor) measure(ctx context.Context, vacuum bool) (int64, error) {
 			return size, err
 		}
 	}
+
 	began := time.Now()
 	j.vacuumed = t.counters.writtenBytes.Load()
 	_, err := connbudget.Await(ctx, janitorTimeout, func(ctx context.Context) (struct{}, error) {
@@ -112,14 +117,16 @@ func (j *janitor) measure(ctx context.Context, vacuum bool) (int64, error) {
 	if err != nil {
 		j.log.Debug("the table of links was not vacuumed", "err", err)
 	}
+
 	// Beside an old snapshot, each vacuum reads all deleted rows in vain.
 	j.vacuumAt = time.Now().Add(4 * time.Since(began))
 	return connbudget.Await(ctx, janitorTimeout, t.size)
 }
 
-// usedBytes measures the table and its TOAST table on PostgreSQL, whose files never shrink. It counts
-// the pages that the last vacuum could not make all-visible; the others are as good as empty. Rows
-// that merely wait for a vacuum do not count, since the user may have to leave that to autovacuum.
+// usedBytes measures the table and its TOAST table on PostgreSQL, whose files never shrink. It
+// counts the pages that the last vacuum could not make all-visible; the others are as good as
+// empty. Rows that merely wait for a vacuum do not count, since the user may have to leave that to
+// autovacuum.
 const usedBytes = `SELECT sum(greatest(0, c.relpages-c.relallvisible))*current_setting('block_size')::bigint
 	FROM pg_class t JOIN pg_class c ON c.oid IN (t.oid, t.reltoastrelid) WHERE t.oid='nines_links'::regclass`
 
@@ -129,10 +136,12 @@ func (t *table) size(ctx context.Context) (size int64, err error) {
 	scan := func(q querier, query string, dest ...any) error {
 		return t.query(ctx, q, query, nil, func(r *sql.Rows) error { return r.Scan(dest...) })
 	}
+
 	if t.dialect == dialect.Postgres {
 		err = scan(t.pool("janitor"), usedBytes, &size)
 		return size, err
 	}
+
 	err = t.pool("janitor").Do(ctx, func(conn *connbudget.Conn) error {
 		if t.dialect == dialect.SQLite {
 			var busy, pages, checkpointed int64
@@ -143,6 +152,7 @@ func (t *table) size(ctx context.Context) (size int64, err error) {
 			size *= pages - checkpointed
 			return err
 		}
+
 		// MySQL would return a value that is up to a day old. MariaDB has no such cache.
 		if t.exec(ctx, conn, `SET SESSION information_schema_stats_expiry=0`) == nil || conn.Late() {
 			defer conn.Cleanup(ctx, func(ctx context.Context, conn *sql.Conn) error {

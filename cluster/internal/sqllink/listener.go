@@ -42,6 +42,7 @@ func (e *Endpoint) runListener(ctx context.Context, d dialect.Dialect) {
 		e.setListenerError(errNotPostgres)
 		return
 	}
+
 	// A pooler would pass the listening session on to other clients, and pgx would keep all of its
 	// notifications in memory. So the first connection tries a mailbox that gets only probes.
 	mailbox := ^e.mailbox
@@ -70,6 +71,7 @@ func (e *Endpoint) listenOnce(ctx context.Context, mailbox int64) (worked bool, 
 	defer wg.Wait()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
+
 	own := notification{mailbox, rand.Text()}
 	ready := make(chan struct{}, 1)
 	arrived := make(chan struct{}, 1)
@@ -83,6 +85,7 @@ func (e *Endpoint) listenOnce(ctx context.Context, mailbox int64) (worked bool, 
 	wg.Go(func() {
 		end(e.cfg.Listener.Listen(ctx, notificationChannel(mailbox), func() { wake.Send(ready) }, notified))
 	})
+
 	if err := awaitListener(ctx, ready, errListenTimeout); err != nil {
 		return false, err
 	}
@@ -92,6 +95,7 @@ func (e *Endpoint) listenOnce(ctx context.Context, mailbox int64) (worked bool, 
 	if mailbox != e.mailbox {
 		return true, nil
 	}
+
 	e.setListenerError(nil)
 	e.setListening(true)
 	defer e.setListening(false)
@@ -108,6 +112,7 @@ func (e *Endpoint) sendProbe(ctx context.Context, n notification, arrived <-chan
 	if !e.listening.Load() {
 		wake.Send(e.notified)
 	}
+
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -137,6 +142,7 @@ func (e *Endpoint) setListenerError(err error) {
 	before := e.listenerErr
 	e.listenerErr = err
 	e.mu.Unlock()
+
 	switch {
 	case before == nil && err != nil:
 		e.cfg.Logger.Warn("links poll, because their listener gets no notifications", "err", err)

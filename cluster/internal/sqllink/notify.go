@@ -41,6 +41,7 @@ func (t *table) listen(ctx context.Context, mailbox int64, listening func(bool),
 		return
 	}
 	defer release()
+
 	for {
 		generation := t.generation()
 		conn, err := t.connect(ctx)
@@ -62,6 +63,7 @@ func (t *table) listen(ctx context.Context, mailbox int64, listening func(bool),
 				connbudget.Discard(conn)
 			}
 		}
+
 		if backoff.Sleep(ctx, time.Second) != nil {
 			return
 		}
@@ -104,10 +106,12 @@ func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*
 	}); err != nil {
 		return nil, err
 	}
+
 	if session == nil || !l.wait.IsValid() || l.wait.Type().NumIn() != 1 || l.wait.Type().NumOut() != 2 ||
 		l.wait.Type().In(0) != reflect.TypeFor[context.Context]() {
 		return nil, errCannotListen
 	}
+
 	var pid int64
 	if err := t.query(ctx, conn, `SELECT pg_backend_pid()`, nil, func(r *sql.Rows) error { return r.Scan(&pid) }); err != nil {
 		return nil, err
@@ -143,10 +147,12 @@ func (l *listener) receive(ctx context.Context, notified func(payload string), i
 			notified(payload)
 		}
 		cancel()
+
 		check, cancel := cpulag.WithTimeout(ctx, statementTimeout)
 		healthy = ctx.Err() == nil && l.conn.Ping(check) == nil
 		cancel()
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	_ = l.conn.Close(ctx)

@@ -28,6 +28,7 @@ type notification struct {
 	payload string
 }
 
+// pushSecrets derives the label and the key of a channel's pushes from its ID.
 func pushSecrets(channel int64) (label, key []byte) {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(nil, uint64(channel)))
 	return sum[:8], sum[16:]
@@ -55,6 +56,7 @@ func openPush(b []byte, channel int64) (r row, ok bool) {
 	if b, ok = bytes.CutPrefix(b, label); !ok {
 		return row{}, false
 	}
+
 	plain, err := pushCipher(key).Open(nil, nil, b, nil)
 	if err != nil || len(plain) < 8 {
 		return row{}, false
@@ -66,6 +68,7 @@ func openPush(b []byte, channel int64) (r row, ok bool) {
 // overtaken. Anything else causes a poll, because the table is the record.
 func (e *Endpoint) handleNotification(payload string) {
 	b, _ := base64.StdEncoding.DecodeString(payload) // openPush refuses a partial result
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, c := range e.channels {

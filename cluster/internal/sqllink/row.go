@@ -50,7 +50,7 @@ const (
 )
 
 // The upper half of the flags is the number of bits in the milliseconds that the sender's
-// statements take. The third release leaves it 0.
+// statements take. Release 0.1.1 leaves it 0.
 func paceFlags(pace time.Duration) byte { return byte(bits.Len64(uint64(pace.Milliseconds()))) << 4 }
 
 // paceOf reverses paceFlags, rounding down.
@@ -96,11 +96,13 @@ func parseMessage(b []byte) (m message, err error) {
 		b = b[n:]
 		return v
 	}
+
 	if len(b) == 0 {
 		return m, errFormat
 	}
 	m.flags, b = b[0], b[1:]
 	m.ack = int64(number())
+
 	for err == nil && len(b) > 0 {
 		var f frame
 		f.kind = b[0]

@@ -23,6 +23,7 @@ func (t *table) reserve(ctx context.Context) (release func()) {
 	if !connbudget.Sized(t.db) {
 		return nil
 	}
+
 	connbudget.Measure(ctx, t.db)
 	if size := connbudget.Size(t.db); ctx.Err() != nil || (size > 0 && size < minPoolSize) {
 		return nil
@@ -38,6 +39,8 @@ type session struct {
 	share *connbudget.Share // nil before the first statement, and if none is kept
 }
 
+// run executes a statement within statementTimeout. On SQLite, and on a pool that does not report
+// its size, it borrows a connection for each statement.
 func (s *session) run(ctx context.Context, st *statement) (rows []row, err error) {
 	t := s.table
 	if t.dialect == dialect.SQLite || !connbudget.Sized(t.db) {
@@ -45,12 +48,14 @@ func (s *session) run(ctx context.Context, st *statement) (rows []row, err error
 			return t.run(ctx, t.pool("exchange"), st)
 		})
 	}
+
 	if s.share == nil {
 		s.share = connbudget.Join(t.db, t.dialect, minSharedSize)
 		if t.onBackgroundPool {
 			s.share.KeepOwn() // Links that stall on one node alone look like a partition.
 		}
 	}
+
 	wait, cancel := cpulag.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	err = s.share.Do(wait, func(conn *connbudget.Conn) (err error) {

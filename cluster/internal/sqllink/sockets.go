@@ -23,6 +23,7 @@ func (e *Endpoint) Sockets(ln net.Listener, pc net.PacketConn) (net.Listener, ne
 		e.wg.Go(l.forward)
 		e.wg.Go(p.forward)
 	}
+
 	closeAll := func() error {
 		if ln != nil {
 			ln.Close()
@@ -43,9 +44,11 @@ type streamListener struct {
 	close  func() error
 }
 
+// forward passes the socket's connections and errors to Accept, until the Endpoint is closed.
 func (l *streamListener) forward() {
 	for {
 		c, err := l.socket.Accept()
+
 		conns := l.e.accepted
 		errs := l.errs
 		if err != nil {
@@ -98,6 +101,7 @@ type packetConn struct {
 	close  func() error
 }
 
+// forward passes the socket's datagrams to ReadFrom, until the socket or the Endpoint is closed.
 func (p *packetConn) forward() {
 	buf := make([]byte, 64<<10)
 	for {
@@ -110,6 +114,7 @@ func (p *packetConn) forward() {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
+
 		if err == nil { // other errors report ICMP messages about earlier datagrams
 			select {
 			case p.e.datagrams <- datagram{bytes.Clone(buf[:n]), from}:
@@ -133,6 +138,7 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	_, viaTable := addr.(Addr)
 	if viaTable || p.socket == nil || hostaddr.Placeholders.Contains(to.Addr()) || p.e.Connected(to) {
 		// With a socket, an Addr marks a test of whether the process is alive, or its response.

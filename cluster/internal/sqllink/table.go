@@ -56,6 +56,7 @@ func openTable(ctx context.Context, db DB, counters *counters) (t *table, err er
 	if err != nil {
 		return nil, err
 	}
+
 	if pool, ok := t.db.(interface{ Driver() driver.Driver }); ok { // the name may stand for any driver
 		t.libpq = dialect.IsLibPQ(pool.Driver())
 	}
@@ -79,12 +80,14 @@ func (t *table) identify(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
+
 	var router serving.RoutedConn
 	_ = conn.Raw(func(c any) error { router, _ = c.(serving.RoutedConn); return nil })
 	if router == nil {
 		t.dialect, err = dialect.Detect(ctx, conn)
 		return err
 	}
+
 	t.db = routedDB{router.MasterDB(), router}
 	t.dialect, err = dialect.Of(router.DriverName())
 	return err
@@ -116,6 +119,7 @@ func (s *statement) add(text string, values ...any) *statement {
 		before, after, _ := strings.Cut(text, "?")
 		s.text = append(s.text, before...)
 		text = after
+
 		switch n, isNumber := v.(int64); {
 		case s.dialect == dialect.Postgres && !s.literals:
 			s.args = append(s.args, v)
@@ -177,12 +181,14 @@ func (t *table) addBatch(s *statement, rows []row) *statement {
 	if s.literals {
 		return t.addInsert(s.add(`WITH inserted AS (`), rows).add(`) `)
 	}
+
 	var keys []byte
 	data := make([]byte, 0, dataSize(rows))
 	for i, r := range rows {
 		keys = fmt.Appendf(keys, "%s%d:%d:%d:%d", separator(i, " "), r.channel, r.seq, len(data)+1, len(r.data))
 		data = append(data, r.data...)
 	}
+
 	return s.add(`WITH inserted AS (INSERT INTO nines_links (channel, seq, createat, data) `+
 		`SELECT split_part(k,':',1)::bigint, split_part(k,':',2)::bigint, `+t.now()+
 		`, substr(?::bytea, split_part(k,':',3)::int, split_part(k,':',4)::int) `+
@@ -197,6 +203,7 @@ func addNotifications(s *statement, notify []notification) *statement {
 		}
 		return s.add(`0`)
 	}
+
 	list := make([]string, len(notify))
 	for i, n := range notify {
 		list[i] = notificationChannel(n.mailbox) + ":" + n.payload
@@ -205,6 +212,7 @@ func addNotifications(s *statement, notify []notification) *statement {
 		`FROM unnest(string_to_array(?,' ')) n)`, strings.Join(list, " "))
 }
 
+// addInsert adds an INSERT of rows that skips those which exist already.
 func (t *table) addInsert(s *statement, rows []row) *statement {
 	s.add(`INSERT INTO nines_links (channel, seq, createat, data) VALUES `)
 	for i, r := range rows {
@@ -229,6 +237,7 @@ func (t *table) poll(cursors []cursor, size int, inserted []row, notify []notifi
 	} else if len(inserted) > 0 {
 		t.addInsert(s.add(`WITH inserted AS (`), inserted).add(`) `)
 	}
+
 	s.add(`SELECT channel, seq, data FROM nines_links WHERE `)
 	for i, c := range cursors {
 		s.add(separator(i, " OR ")+`(channel=? AND seq>?)`, c.channel, c.after)
@@ -239,6 +248,7 @@ func (t *table) poll(cursors []cursor, size int, inserted []row, notify []notifi
 	return s
 }
 
+// delete removes the rows in the spans.
 func (t *table) delete(spans []span) *statement {
 	s := t.statement(0).add(`DELETE FROM nines_links WHERE `)
 	for i, p := range spans {
@@ -252,6 +262,7 @@ func (t *table) run(ctx context.Context, q querier, s *statement) (found []row, 
 	if !s.query {
 		return nil, t.exec(ctx, q, string(s.text), s.args...)
 	}
+
 	err = t.query(ctx, q, string(s.text), s.args, func(rows *sql.Rows) error {
 		var r row
 		err := rows.Scan(&r.channel, &r.seq, &r.data)

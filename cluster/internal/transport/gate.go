@@ -34,6 +34,7 @@ func (g *gate) enter(c net.Conn) (leave func()) {
 		host = h
 	}
 	_ = c.SetDeadline(time.Now().Add(AdmitTimeout))
+
 	g.mu.Lock()
 	same := 0
 	first := -1
@@ -45,6 +46,7 @@ func (g *gate) enter(c net.Conn) (leave func()) {
 			}
 		}
 	}
+
 	var drop net.Conn
 	switch {
 	case same >= maxPendingPerHost:
@@ -54,6 +56,7 @@ func (g *gate) enter(c net.Conn) (leave func()) {
 	}
 	g.waiting = append(g.waiting, pending{c, host})
 	g.mu.Unlock()
+
 	if drop != nil {
 		drop.Close()
 	}

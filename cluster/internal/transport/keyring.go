@@ -54,6 +54,7 @@ func (r *Keyring) SetKeys(keys [][]byte) error {
 	keys = cloneKeys(keys)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.streams != nil {
 		if err := r.streams.SetKeys(keys); err != nil {
 			return err

@@ -31,6 +31,7 @@ func (t *Transport) StreamCh() <-chan net.Conn { return t.gossip }
 func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, timeout+slack.Of(t.cfg.Network))
 	defer cancel()
+
 	c, err := t.Dial(ctx, addr, kindGossip)
 	if err != nil {
 		return nil, err

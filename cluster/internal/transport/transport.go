@@ -73,7 +73,7 @@ type Transport struct {
 	gate      gate
 	packets   chan *memberlist.Packet
 	gossip    chan net.Conn
-	ctx       context.Context // cancelled by Close
+	ctx       context.Context // canceled by Close
 	cancel    context.CancelFunc
 
 	receivedMu sync.Mutex
@@ -98,6 +98,7 @@ func Listen(ctx context.Context, network Network, host string, port int) (net.Li
 			ln.Close()
 			return nil, nil, fmt.Errorf("Network.Listen gave a %T, want *net.TCPAddr", ln.Addr())
 		}
+
 		pc, err := network.ListenPacket(ctx, net.JoinHostPort(host, strconv.Itoa(tcp.Port)))
 		if err == nil {
 			return ln, pc, nil
@@ -117,6 +118,7 @@ func New(cfg Config, ln net.Listener, pc net.PacketConn) (*Transport, error) {
 	}
 	streams.WithPlaintext(cfg.Plaintext)
 	streams.WithIdentity(cfg.Identity)
+
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Transport{
 		cfg:      cfg,
@@ -151,7 +153,7 @@ func (t *Transport) Context() context.Context { return t.ctx }
 // Port returns the advertised port.
 func (t *Transport) Port() int { return t.cfg.Advertise.Port }
 
-// Client authenticates a connection that the caller dialled, and closes it on failure. The caller
+// Client authenticates a connection that the caller dialed, and closes it on failure. The caller
 // must write the stream's kind next.
 func (t *Transport) Client(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	return t.streams.Client(ctx, rawio.Wrap(raw))
@@ -194,6 +196,7 @@ func (t *Transport) ServeStreams() {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
+
 			n++
 			t.cfg.Logger.Warn("connection not accepted", "err", err)
 			// The process is most likely out of file descriptors.
@@ -202,6 +205,7 @@ func (t *Transport) ServeStreams() {
 			}
 			continue
 		}
+
 		n = 0
 		leave := t.gate.enter(c)
 		t.cfg.Spawn(func() { t.serveStream(c, leave) })
@@ -218,6 +222,7 @@ func (t *Transport) serveStream(raw net.Conn, leave func()) {
 		raw.Close()
 		return
 	}
+
 	var kind [1]byte
 	if _, err := c.Read(kind[:]); err != nil {
 		c.Close()
@@ -230,8 +235,10 @@ func (t *Transport) serveStream(raw net.Conn, leave func()) {
 			return
 		}
 	}
+
 	_ = c.SetDeadline(time.Time{})
 	leave()
+
 	switch kind[0] {
 	case kindGossip:
 		c = t.Track(c)
@@ -276,6 +283,7 @@ func (t *Transport) ServeDatagrams() {
 			}
 			continue // an ICMP error caused by an earlier send
 		}
+
 		at := time.Now()
 		plain, id, err := t.datagrams.Load().Open(nil, buf[:n])
 		if err != nil || len(plain) == 0 {
@@ -283,6 +291,7 @@ func (t *Transport) ServeDatagrams() {
 			t.forged.Add(1)
 			continue
 		}
+
 		t.opened.Add(1)
 		t.count(id)
 		switch plain[0] {
@@ -305,6 +314,7 @@ func (t *Transport) Dial(ctx context.Context, addr string, kind byte) (net.Conn,
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := t.Client(ctx, raw)
 	if err != nil {
 		return nil, err
@@ -349,6 +359,7 @@ func (t *Transport) send(kind byte, b []byte, addr string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
+
 	plain := make([]byte, 0, len(b)+1)
 	plain = append(append(plain, kind), b...)
 	_, err = t.pc.WriteTo(t.datagrams.Load().Seal(nil, plain), net.UDPAddrFromAddrPort(ap))
@@ -366,6 +377,7 @@ func (t *Transport) Close() {
 	conns := t.conns
 	t.conns = nil
 	t.mu.Unlock()
+
 	t.cancel()
 	t.ln.Close()
 	t.pc.Close()

@@ -11,7 +11,7 @@ import (
 	"github.com/nines-go/nines/cluster/internal/hostaddr"
 )
 
-// advertised is the address at which this node tells its peers to reach it.
+// advertised is the address at which this node's peers are to reach it.
 type advertised struct {
 	Host string // the configured or detected host: an IP address or a name
 	IP   net.IP // the address that Host resolves to
@@ -35,6 +35,7 @@ func chooseAddress(ctx context.Context, c *Config, bound *net.TCPAddr) (advertis
 	if c.OverrideHostname != "" {
 		return resolveAdvertised(ctx, advertised{Host: c.OverrideHostname, Port: bound.Port, From: "OverrideHostname"})
 	}
+
 	if bound.IP != nil && !bound.IP.IsUnspecified() {
 		return advertised{Host: bound.IP.String(), IP: bound.IP, Port: bound.Port, From: "BindAddr"}, nil
 	}
@@ -42,6 +43,7 @@ func chooseAddress(ctx context.Context, c *Config, bound *net.TCPAddr) (advertis
 		ip, err := networkIP(c.NetworkInterface, c.AdvertiseCIDRs)
 		return advertised{Host: ip.String(), IP: ip, Port: bound.Port, From: "AdvertiseCIDRs"}, err
 	}
+
 	if !c.UseHostname {
 		ip, err := interfaceIP(c.NetworkInterface)
 		if err != nil {
@@ -51,11 +53,13 @@ func chooseAddress(ctx context.Context, c *Config, bound *net.TCPAddr) (advertis
 			return advertised{Host: ip.String(), IP: ip, Port: bound.Port, From: "NetworkInterface"}, nil
 		}
 	}
+
 	if name, err := os.Hostname(); err == nil {
 		if a, err := resolveAdvertised(ctx, advertised{Host: name, Port: bound.Port, From: "hostname"}); err == nil && !a.IP.IsLoopback() {
 			return a, nil
 		}
 	}
+
 	return advertised{
 		Host: "127.0.0.1",
 		IP:   net.IPv4(127, 0, 0, 1),
@@ -80,10 +84,12 @@ func resolveIP(ctx context.Context, r *net.Resolver, host string) (net.IP, error
 	if ip := net.ParseIP(host); ip != nil {
 		return ip, nil
 	}
+
 	addrs, err := r.LookupIPAddr(ctx, host)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, a := range addrs {
 		if a.IP.To4() != nil {
 			return a.IP, nil
@@ -101,6 +107,7 @@ func hostAddresses(name string) ([]net.IP, error) {
 		all, _ := net.Interfaces() // callers handle an empty list
 		return hostaddr.List(all), nil
 	}
+
 	i, err := net.InterfaceByName(name)
 	if err != nil {
 		return nil, fmt.Errorf("cluster: NetworkInterface %q: %w; use a name that `ip link` shows", name, err)
@@ -117,6 +124,7 @@ func interfaceIP(name string) (net.IP, error) {
 			return ip, nil
 		}
 	}
+
 	if err == nil && name != "" {
 		err = fmt.Errorf("cluster: NetworkInterface %q has no address that other hosts could reach; name another one or set AdvertiseAddr", name)
 	}
@@ -129,6 +137,7 @@ func networkIP(name string, cidrs []string) (net.IP, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, cidr := range cidrs {
 		_, network, _ := net.ParseCIDR(cidr) // validated by New
 		for _, ip := range ips {
@@ -138,6 +147,7 @@ func networkIP(name string, cidrs []string) (net.IP, error) {
 			}
 		}
 	}
+
 	return nil, fmt.Errorf("cluster: AdvertiseCIDRs %q contain none of this host's addresses %v; "+
 		"add the network that the nodes share, or set AdvertiseAddr", cidrs, ips)
 }

@@ -40,6 +40,7 @@ type announcer struct {
 func (a *announcer) encodeInfo(to string, leftWithin time.Duration) []byte {
 	// Peers without sessions would treat a reported death as final.
 	refutable := a.mesh.HasFeatures(to, link.FeatureSessions)
+
 	a.roster.mu.Lock()
 	in := a.roster.self.Clone()
 	in.Gone, in.Flags = a.recentLeavesLocked(leftWithin), a.flags.export()
@@ -55,6 +56,7 @@ func (a *announcer) encodeInfo(to string, leftWithin time.Duration) []byte {
 		}
 	}
 	a.roster.mu.Unlock()
+
 	return in.Encode()
 }
 
@@ -67,7 +69,9 @@ func (a *announcer) recentLeavesLocked(within time.Duration) map[string]int64 {
 			left = append(left, e)
 		}
 	}
+
 	slices.SortFunc(left, func(a, b membership.Member) int { return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.ID, b.ID)) })
+
 	gone := make(map[string]int64, len(left))
 	for _, e := range left[:min(len(left), maxReportedIDs)] {
 		gone[e.ID] = int64(time.Since(e.Since) / time.Second)
@@ -100,6 +104,7 @@ func (a *announcer) announceAndWait(ctx context.Context) error {
 		if errors.Is(err, ErrNoMember) { // a member that has ended needs no update
 			return
 		}
+
 		for err == nil {
 			select {
 			case res := <-c.done:
@@ -117,12 +122,14 @@ func (a *announcer) announceAndWait(ctx context.Context) error {
 			}
 			break
 		}
+
 		if err != nil {
 			mu.Lock()
 			failed[id] = err
 			mu.Unlock()
 		}
 	})
+
 	if len(failed) > 0 {
 		return &PeersError{Failed: failed}
 	}
@@ -136,6 +143,7 @@ func decodeInfo(from string, b []byte) (*membership.Info, error) {
 	if err := json.Unmarshal(b, in); err != nil {
 		return nil, err
 	}
+
 	if in.ID != from {
 		return nil, fmt.Errorf("info of %q came from %q", in.ID, from)
 	}

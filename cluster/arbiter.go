@@ -15,7 +15,7 @@ import (
 	"github.com/nines-go/nines/internal/serving"
 )
 
-// arbiter connects a node's control.Machine to its health checks and its users. It asks for the
+// arbiter connects a node's control.Machine to its health checks and its users. It obtains the
 // verdicts, publishes them, and performs their actions.
 type arbiter struct {
 	cfg      *Config
@@ -24,15 +24,15 @@ type arbiter struct {
 	inbox    *inbox.Inbox
 	unable   func() bool // see Node.unable; it takes roster.mu
 	exchange wakeup      // starts an exchange of reports at once
-	unlinked bool
-	sql      *sqlPaths // nil without Config.SQLLinks
+	unlinked bool        // see serving.Arbiter
+	sql      *sqlPaths   // nil without Config.SQLLinks
 
 	verdict atomic.Pointer[control.Verdict] // never nil; written under roster.mu
 
 	// roster.mu guards the remaining fields.
 	checks      []serving.Checks
 	wasUnable   bool // the last result of unable
-	loggedYield bool
+	loggedYield bool // the last log line about yielding said that the node yields
 	cutOff      bool // the node has missed a running peer while it was on time itself
 	soleWebNode bool // the group in which it last served had no other web node
 }
@@ -58,6 +58,7 @@ func (a *arbiter) InferWorker() {
 	if a.cfg.WorkerOnly {
 		return
 	}
+
 	a.roster.control.InferWorker()
 	a.roster.changeSelfLocked(func(in *membership.Info) {
 		report := *in.Serving
@@ -72,6 +73,7 @@ func (a *arbiter) IsWorker(id string) bool {
 	a.roster.mu.Lock()
 	defer a.roster.mu.Unlock()
 	in := a.roster.table.Get(id).Info
+
 	if in == nil || in.Serving == nil {
 		return false
 	}
@@ -145,6 +147,7 @@ func (a *arbiter) longestSilence() (longest time.Duration, err error) {
 func (a *arbiter) Slack() (slack time.Duration) {
 	a.roster.mu.Lock()
 	defer a.roster.mu.Unlock()
+
 	for id, e := range a.roster.table.All() {
 		if e.InView && id != a.roster.id {
 			slack = max(slack, a.roster.table.Timeouts(&e).Fail-a.roster.cfg.Fail)
@@ -153,6 +156,7 @@ func (a *arbiter) Slack() (slack time.Duration) {
 	return slack
 }
 
+// evaluate is like evaluateLocked, but takes the lock.
 func (a *arbiter) evaluate() *control.Verdict {
 	a.roster.mu.Lock()
 	defer a.roster.mu.Unlock()
@@ -165,6 +169,7 @@ func (a *arbiter) evaluateLocked(now time.Time) *control.Verdict {
 	if a.cfg.Single {
 		return a.verdict.Load()
 	}
+
 	health := make([]serving.Health, len(a.checks))
 	for i, c := range a.checks {
 		health[i] = c.Health()
@@ -175,6 +180,7 @@ func (a *arbiter) evaluateLocked(now time.Time) *control.Verdict {
 
 	v, do := a.roster.control.Decide(now, a.wasUnable, health)
 	a.verdict.Store(v)
+
 	if do.Announce {
 		a.roster.changeSelfLocked(func(in *membership.Info) { in.Serving = new(v.Report) })
 	}
@@ -193,6 +199,7 @@ func (a *arbiter) tick() {
 	a.roster.mu.Lock()
 	v, checks, unable := a.verdict.Load(), a.checks, a.wasUnable
 	a.roster.mu.Unlock()
+
 	if v.Contested() {
 		for _, c := range checks {
 			c.Refresh()
@@ -205,13 +212,13 @@ func (a *arbiter) tick() {
 	a.roster.mu.Lock()
 	a.wasUnable = unable
 	v = a.evaluateLocked(time.Now())
-	cutOff := v.Lasting && a.roster.isSettled() // A node also yields while its first links come up.
-	changed := cutOff != a.loggedYield
-	a.loggedYield = cutOff
+	yields := v.Lasting && a.roster.isSettled() // A node also yields while its first links come up.
+	changed := yields != a.loggedYield
+	a.loggedYield = yields
 	a.roster.mu.Unlock()
 
 	switch {
-	case changed && cutOff:
+	case changed && yields:
 		a.log.Warn("this node yields to a group of nodes that it cannot reach", "serving", v.Group)
 	case changed:
 		a.log.Info("this node serves again")
@@ -223,11 +230,13 @@ func (a *arbiter) AwaitExclusive(ctx context.Context) error {
 	if v := a.verdict.Load(); v.Settled() {
 		return nil
 	}
+
 	began := time.Now()
 	for wait := time.Millisecond; ; wait = min(2*wait, control.HurriedInterval/4) {
 		if done, err := a.exclusiveSince(began); done {
 			return err
 		}
+
 		select {
 		case <-time.After(wait):
 		case <-a.roster.run.ended:
@@ -242,6 +251,7 @@ func (a *arbiter) AwaitExclusive(ctx context.Context) error {
 func (a *arbiter) exclusiveSince(began time.Time) (done bool, err error) {
 	a.roster.mu.Lock()
 	defer a.roster.mu.Unlock()
+
 	now := time.Now()
 	a.evaluateLocked(now)
 	if a.roster.control.ExchangeDue(began, now) {
@@ -257,6 +267,7 @@ func (a *arbiter) markYieldLocked(reasons []Reason, now time.Time) []Reason {
 	if !v.Yielding {
 		return reasons
 	}
+
 	marked := false
 	if !slices.ContainsFunc(v.Group, a.roster.table.WasMember) {
 		for i, r := range reasons {
@@ -269,6 +280,7 @@ func (a *arbiter) markYieldLocked(reasons []Reason, now time.Time) []Reason {
 	if marked {
 		return reasons
 	}
+
 	remedy := "check the firewall, proxy and MTU of this host for the cluster's TCP port"
 	if a.cfg.SQLLinks != nil && a.cfg.SQLLinks.Only {
 		remedy = "check that this node can use the table nines_links, and that its database responds promptly"

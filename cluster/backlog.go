@@ -5,6 +5,7 @@ import (
 	"github.com/nines-go/nines/internal/serving"
 )
 
+// init lets other packages read the backlog of a link without importing this one.
 func init() {
 	serving.Backlog = func(node any, peer string) int {
 		if n, ok := node.(*Node); ok {

@@ -32,6 +32,7 @@ func newPendingCalls() *pendingCalls { return &pendingCalls{byID: map[uint64]*ca
 func (c *pendingCalls) add(to string, session uint64) (uint64, *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.lastID++
 	w := &call{to: to, session: session, done: make(chan callResult, 1)}
 	c.byID[c.lastID] = w
@@ -54,6 +55,7 @@ func (c *pendingCalls) finish(from string, id uint64, res callResult) {
 		w = nil
 	}
 	c.mu.Unlock()
+
 	if w != nil {
 		w.done <- res
 	}
@@ -73,6 +75,7 @@ func (c *pendingCalls) failBefore(to string, session uint64, err error) {
 		}
 	}
 	c.mu.Unlock()
+
 	for _, w := range ended {
 		w.done <- callResult{err: err}
 	}

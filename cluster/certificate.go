@@ -29,7 +29,7 @@ type certificateWatch struct {
 	peers     func() []Member // those with a direct link
 	handshake func(ctx context.Context, id string) error
 
-	finding atomic.Pointer[Reason] // nil if all is well
+	finding atomic.Pointer[Reason] // nil if there is no problem
 
 	// Only run uses these.
 	leaf        *x509.Certificate
@@ -53,6 +53,7 @@ func (w *certificateWatch) run(ctx context.Context, running <-chan struct{}) {
 	case <-ctx.Done():
 		return
 	}
+
 	tick := time.NewTicker(reverifyInterval)
 	defer tick.Stop()
 	for {
@@ -72,10 +73,12 @@ func (w *certificateWatch) report(r *Reason) {
 	}
 }
 
+// check returns the most serious finding about the certificate, or nil.
 func (w *certificateWatch) check(ctx context.Context) *Reason {
 	err := w.id.Check()
 	validity := w.id.Validity()
 	expiry := expiryFinding(validity, time.Now())
+
 	switch {
 	case err != nil && expiry != nil && expiry.Level == Red:
 		return expiry
@@ -87,6 +90,7 @@ func (w *certificateWatch) check(ctx context.Context) *Reason {
 			Remedy: "install a certificate that the roots accept, for this node's name or for one of TLS.Names",
 		}
 	}
+
 	if !validity.Leaf.Equal(w.leaf) {
 		w.leaf, w.unconfirmed = validity.Leaf, w.peers()
 	}
@@ -98,6 +102,7 @@ func (w *certificateWatch) check(ctx context.Context) *Reason {
 			Remedy: "add its authority and its name to the TLS configuration of those nodes, or restore the previous certificate",
 		}
 	}
+
 	return expiry
 }
 
@@ -107,17 +112,20 @@ func (w *certificateWatch) confirm(ctx context.Context) (refusedBy []string) {
 	if len(w.unconfirmed) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reverifyInterval)
 	defer cancel()
 	peers := slices.DeleteFunc(w.peers(), func(m Member) bool {
 		return !slices.ContainsFunc(w.unconfirmed, func(u Member) bool { return u.ID == m.ID })
 	})
+
 	errs := make([]error, len(peers))
 	var wg sync.WaitGroup
 	for i, m := range peers {
 		wg.Go(func() { errs[i] = w.handshake(ctx, m.ID) })
 	}
 	wg.Wait()
+
 	w.unconfirmed = nil
 	for i, m := range peers {
 		if errs[i] != nil {
@@ -138,9 +146,11 @@ func expiryFinding(v *seal.Validity, now time.Time) *Reason {
 		subject = fmt.Sprintf("the authority %.80q of this node's certificate", v.Limit.Subject)
 		remedy = "add a new authority on all nodes, and then replace their certificates; no restart is needed"
 	}
+
 	end := v.Limit.NotAfter
 	at := end.UTC().Format(time.DateTime) + " UTC"
 	r := &Reason{Code: CodeCertificate, Remedy: remedy}
+
 	switch {
 	case now.After(end):
 		r.Level = Red

@@ -195,9 +195,11 @@ func (hostNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func (c *Config) validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf("cluster: "+format, args...)) }
+
 	if !c.Single {
 		c.validateCluster(bad)
 	}
+
 	if len(c.ClusterName) > 64 {
 		bad("ClusterName %q has %d bytes; use at most 64", c.ClusterName, len(c.ClusterName))
 	}
@@ -213,6 +215,7 @@ func (c *Config) validate() error {
 	if len(c.Zone) > 255 || !isCleanLabel(c.Zone) {
 		bad("Zone %.40q is not valid; use at most 255 bytes of UTF-8 without control characters or surrounding spaces", c.Zone)
 	}
+
 	if c.MinMembers < 0 {
 		bad("MinMembers %d is negative; use 0 to be ready at any cluster size", c.MinMembers)
 	}
@@ -225,6 +228,7 @@ func (c *Config) validate() error {
 	if c.Schema < 0 {
 		bad("Schema %d is negative; use the number of the last migration, or 0 for none", c.Schema)
 	}
+
 	if c.RetryInterval < 0 {
 		bad("RetryInterval %v is negative; use 0 for the default of 2 s", c.RetryInterval)
 	}
@@ -240,10 +244,12 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
+// validateCluster checks the fields that do not apply with Single.
 func (c *Config) validateCluster(bad func(string, ...any)) {
 	if c.ClusterName == "" {
 		bad("ClusterName is empty; set it to the same name on all nodes, as nodes without a name would not find each other")
 	}
+
 	switch {
 	case c.Discovery == nil:
 		bad("Discovery is nil; use SQLDiscovery, StaticDiscovery or DNSDiscovery, or set Single")
@@ -256,6 +262,7 @@ func (c *Config) validateCluster(bad func(string, ...any)) {
 			}
 		}
 	}
+
 	switch {
 	case len(c.Keys) == 0 && !c.InsecureNoKeys:
 		bad("Keys is empty; make a key with NewKey and give the same one to all nodes, or set InsecureNoKeys")
@@ -271,6 +278,7 @@ func (c *Config) validateCluster(bad func(string, ...any)) {
 			bad("%s", strings.TrimPrefix(err.Error(), "cluster: "))
 		}
 	}
+
 	if c.TLS != nil {
 		c.TLS.validate(len(c.Keys), bad)
 	}
@@ -289,6 +297,7 @@ func splitAddr(addr string) (host string, port int, err error) {
 	if net.ParseIP(addr) != nil {
 		return addr, -1, nil
 	}
+
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
 		var ae *net.AddrError
@@ -300,6 +309,7 @@ func splitAddr(addr string) (host string, port int, err error) {
 		}
 		return "", 0, err
 	}
+
 	n, err := strconv.ParseUint(text, 10, 16)
 	if err != nil {
 		return "", 0, fmt.Errorf("port %q is not a number up to 65535", text)

@@ -17,9 +17,11 @@ type connectionCounter struct {
 	mu sync.Mutex // serializes changes of linked
 }
 
+// modify replaces the map of linked peers with a copy that fn has changed.
 func (c *connectionCounter) modify(fn func(linked map[string]struct{})) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	linked := map[string]struct{}{}
 	if old := c.linked.Load(); old != nil {
 		maps.Copy(linked, *old)

@@ -31,16 +31,18 @@ func (d *detector) verifyDeath(id, cause string) {
 	if !mustVerify {
 		return
 	}
+
 	d.ping(addr)
 	rand.Shuffle(len(witnesses), func(i, j int) { witnesses[i], witnesses[j] = witnesses[j], witnesses[i] })
 	for _, peer := range witnesses[:min(len(witnesses), maxWitnesses)] {
 		d.sendProbe(peer, probe{Verify: id})
 	}
+
 	_, rtt, _ := d.mesh.Offset(id)
 	wait := refuteTimeout + 3*rtt
 	viaTable := d.sql.serves(id) // behind a firewall that refuses, the response comes that way
 	d.run.spawn(func() {
-		// Several short waits give the readers a turn even if this process is short of CPU time.
+		// Several short waits let the readers run even if this process is short of CPU time.
 		const steps = 5
 		for waited := time.Duration(0); waited < wait; {
 			if viaTable {
@@ -54,6 +56,7 @@ func (d *detector) verifyDeath(id, cause string) {
 			}
 			waited += step
 		}
+
 		dead := false
 		d.roster.update(func(t *membership.Table, now time.Time) { dead = t.ConcludeDeathCheck(id, cause, now) })
 		if dead && cause == causeRefused {
@@ -69,6 +72,7 @@ func (d *detector) witness(peer, id string) {
 	if !d.mesh.Up(id) {
 		return
 	}
+
 	d.run.spawn(func() {
 		ctx, cancel := context.WithTimeout(d.run.ctx, d.timeout)
 		defer cancel()

@@ -17,9 +17,9 @@ const (
 	paddingSize = 4 << 10 // as large as a handshake, so that both fail on the same paths
 )
 
-// detector gathers the evidence for failure detection. It pings members over UDP, asks peers about
-// silent members, and verifies suspected deaths. The member table decides when to do so and draws
-// the conclusions. Package membership has the state diagram, and docs/cluster.md the times.
+// detector gathers the evidence for failure detection. It pings members over UDP, queries peers
+// about silent members, and verifies suspected deaths. The member table decides when to do so and
+// draws the conclusions. Package membership has the state diagram, and docs/cluster.md the times.
 type detector struct {
 	timeout   time.Duration // for one dial or one round trip to a member
 	run       *runState
@@ -48,8 +48,11 @@ type probe struct {
 // table requests.
 func (d *detector) tick(elapsed time.Duration) {
 	outage := d.sql.state().Recovering
+
 	d.roster.mu.Lock()
 	if d.sql != nil {
+		// The table is polled at the profile's rate only while all present members have the profile
+		// Economy, and no link needs to return quickly.
 		poll := d.roster.timings.tablePoll
 		if outage || d.roster.self.Serving.Apart != "" {
 			poll = sqllink.IdleInterval // one side yields unless the link returns soon
@@ -60,13 +63,16 @@ func (d *detector) tick(elapsed time.Duration) {
 				poll = sqllink.IdleInterval
 			}
 		}
+
 		d.roster.table.SetRoundTrip(d.sql.endpoint.RoundTrip)
 		d.sql.endpoint.SetIdleInterval(poll)
 		d.roster.control.SetOutage(outage, time.Now())
 	}
+
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
 	d.setHeartbeatRatesLocked()
 	d.roster.mu.Unlock()
+
 	for _, id := range toPing {
 		d.ping(d.roster.member(id).Addr)
 	}
@@ -103,8 +109,8 @@ func (d *detector) sendProbe(peer string, p probe) {
 	d.messenger.enqueueAsync(peer, link.Control, controlEnvelope(kindProbe, 0), b)
 }
 
-// testLink sends p to a member as a large message. A path that loses only large packets stalls a link
-// when it first carries one. Without this test, the nodes would notice such a fault one after
+// testLink sends p to a member as a large message. A path that loses only large packets stalls a
+// link when it first carries one. Without this test, the nodes would notice such a fault one after
 // another, and a message that crosses two links would wait twice.
 func (d *detector) testLink(id string, p probe) {
 	if d.roster.member(id).Database { // the table has no packets
@@ -113,6 +119,7 @@ func (d *detector) testLink(id string, p probe) {
 		}
 		return
 	}
+
 	p.Padding = strings.Repeat(" ", paddingSize)
 	d.sendProbe(id, p)
 	if d.sql.serves(id) {
@@ -133,6 +140,7 @@ func (d *detector) testOtherLinks(late string) {
 		}), now)
 	}
 	d.roster.mu.Unlock()
+
 	for _, id := range peers {
 		d.testLink(id, probe{Late: late})
 	}
@@ -152,6 +160,7 @@ func (d *detector) handleProbe(from string, p probe) {
 	}
 	d.roster.table.ReportSilence(from, p.Quiet)
 	d.roster.mu.Unlock()
+
 	if len(quiet) > 0 {
 		d.sendProbe(from, probe{Quiet: quiet})
 	}
@@ -162,6 +171,7 @@ func (d *detector) handleProbe(from string, p probe) {
 	for _, id := range late {
 		d.testLink(id, probe{})
 	}
+
 	if p.Absent {
 		d.roster.absences.Add(1)
 	}

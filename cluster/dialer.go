@@ -119,6 +119,7 @@ func (d *dialer) loop(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	d.started = time.Now()
@@ -126,10 +127,12 @@ func (d *dialer) loop(ctx context.Context) {
 	d.results = make(chan attemptResult)
 	d.reads = make(chan seedRead)
 	d.refreshSeeds(ctx)
+
 	next := time.NewTimer(d.nextInterval())
 	defer next.Stop()
 	poll := time.NewTicker(seedPollInterval)
 	defer poll.Stop()
+
 	due := time.After(time.Until(d.first.due))
 	for {
 		startRound := true
@@ -159,6 +162,7 @@ func (d *dialer) loop(ctx context.Context) {
 			d.refreshSeeds(ctx)
 			startRound = false
 		}
+
 		if startRound {
 			d.startRound(ctx)
 		}
@@ -171,6 +175,7 @@ func (d *dialer) nextInterval() time.Duration {
 	interval := d.cfg.RetryInterval
 	searching := false
 	d.roster.withControl(func(m *control.Machine) { searching = m.Searching() })
+
 	switch {
 	case searching || !d.roster.isSettled() || d.roster.isPaused():
 		interval = min(interval, startupInterval)
@@ -189,11 +194,13 @@ func (d *dialer) refreshSeeds(ctx context.Context) {
 	if contested {
 		d.registry.renewNow.wake()
 	}
+
 	due := contested || !d.roster.isSettled() || !d.allAccountedFor() || d.registry.failure() != nil ||
 		time.Since(d.lastRead) > seedRefreshInterval-seedPollInterval/2
 	if d.readInFlight || !due {
 		return
 	}
+
 	d.readInFlight = true
 	d.lastRead = time.Now()
 	d.run.spawn(func() {
@@ -213,6 +220,7 @@ func (d *dialer) startRound(ctx context.Context) {
 	pausedSince := pauses != d.pauses // Attempts from before a pause must not delay new ones.
 	d.pauses = pauses
 	d.targets, d.urgent = d.dialTargets(d.entries)
+
 	current := make(map[string]bool, len(d.targets))
 	for _, t := range d.targets {
 		current[t.key] = true
@@ -225,6 +233,7 @@ func (d *dialer) startRound(ctx context.Context) {
 			delete(d.states, key)
 		}
 	}
+
 	d.roster.withControl(func(m *control.Machine) { m.SetTargets(current) })
 	slices.SortStableFunc(d.targets, func(a, b target) int {
 		return d.states[a.key].started.Compare(d.states[b.key].started)
@@ -238,9 +247,11 @@ func (d *dialer) startRound(ctx context.Context) {
 		if state.inFlight >= maxAttemptsPerTarget || now.Sub(state.started) < minAttemptSpacing {
 			continue
 		}
+
 		if last := state.last; last != nil && last.known && last.pauses == pauses && !d.roster.isSettled() {
 			continue // The target has acknowledged this node, which waits for other targets.
 		}
+
 		if pausedSince {
 			state.connected.Store(false)
 		}
@@ -248,6 +259,7 @@ func (d *dialer) startRound(ctx context.Context) {
 			now.Sub(state.started) < handshakeTimeoutFactor*d.roster.timings.dial+slack.Of(d.cfg.Network) {
 			continue // The target is reachable but slow, and more handshakes would slow it further.
 		}
+
 		state.connected.Store(false)
 		d.lastSeq++
 		d.inFlight, state.inFlight = d.inFlight+1, state.inFlight+1
@@ -276,13 +288,16 @@ func (d *dialer) finishAttempt(res attemptResult) {
 	d.inFlight--
 	state := d.states[res.target.key]
 	state.inFlight--
+
 	if res.pauses != d.roster.pauseCount() {
 		return
 	}
+
 	if state.last == nil || state.lastSeq < res.seq {
 		state.lastSeq = res.seq
 		state.last = &res
 	}
+
 	if t := res.target; t.entry != nil {
 		f := control.DialFailure{Result: dialResult(res.err), Err: res.err, Seed: t.entry.ID == "", Alt: t.altKey}
 		d.roster.withControl(func(m *control.Machine) { m.Dialed(t.key, f, time.Now()) })
@@ -290,6 +305,7 @@ func (d *dialer) finishAttempt(res attemptResult) {
 	if res.err != nil && res.target.addr != "" {
 		d.joiner.transport.Ping(res.target.addr) // UDP may work although TCP does not
 	}
+
 	if res.known {
 		d.roster.leavePaused(res.pauses)
 		d.first.acknowledged = true
@@ -315,13 +331,16 @@ func (d *dialer) updateReadiness() {
 			alone = false
 		}
 	}
+
 	if !d.roster.isSettled() && d.maySettle(resolved, tried) {
 		d.roster.settle()
 	}
+
 	if tried || time.Since(d.started) > d.roster.timings.firstRound ||
 		(d.roster.isSettled() && d.registry.failure() != nil) {
 		d.markAllSeedsTried()
 	}
+
 	if over, pauses := d.roster.graceExpired(); over {
 		d.roster.leavePaused(pauses)
 	} else if alone {

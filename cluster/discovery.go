@@ -74,6 +74,7 @@ func (s *staticList) Seeds(context.Context, string) ([]Entry, error) {
 	return append([]Entry(nil), s.entries...), nil
 }
 
+// dnsDiscovery implements DNSDiscovery.
 type dnsDiscovery struct {
 	name     string
 	resolver *net.Resolver
@@ -110,6 +111,7 @@ func (d *dnsDiscovery) Seeds(ctx context.Context, _ string) ([]Entry, error) {
 		}
 		return entries, nil
 	}
+
 	host, port, err := splitAddr(d.name)
 	if err != nil {
 		return nil, err
@@ -118,6 +120,7 @@ func (d *dnsDiscovery) Seeds(ctx context.Context, _ string) ([]Entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cluster: look up %q: %w", host, err)
 	}
+
 	for _, a := range addrs {
 		entries = append(entries, Entry{Hostname: a, GossipPort: max(port, 0)})
 	}

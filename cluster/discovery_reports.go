@@ -17,7 +17,7 @@ import (
 // While a split is suspected, each process has two further rows in the discovery table, whose IDs
 // are its own with a suffix. Their clustername is empty, so that readers of members skip them. One
 // holds its serving.Report in the column hostname, and clusterNumber in port. The other is for
-// nodes of the second release: it holds the cluster's name in hostname and Row.Size in port.
+// nodes of release 0.1.0: it holds the cluster's name in hostname and Row.Size in port.
 const (
 	reportType, reportSuffix = "nines-report", "/report"
 	groupType, groupSuffix   = "nines-group", "/group"
@@ -32,6 +32,7 @@ func (t *sqlTable) ExchangeReports(ctx context.Context, cluster string, own serv
 	if own.ID == "" {
 		return t.readReports(ctx, cluster)
 	}
+
 	report, _ := json.Marshal(own.Report) // strings and booleans always encode
 	err := t.put(ctx, reportType, Entry{ID: own.ID + reportSuffix, Hostname: string(report), Port: clusterNumber(cluster)})
 	if err == nil {
@@ -63,12 +64,15 @@ func (t *sqlTable) put(ctx context.Context, rowType string, e Entry) error {
 	return t.insert(ctx, rowType, e)
 }
 
+// readReports returns the recent rows of both kinds that belong to a cluster, with the suffixes
+// removed from their IDs.
 func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.Row, error) {
 	// A row from the future predates a step of the database's clock.
 	query := `SELECT id, hostname, port, ` + t.now() + `-lastpingat FROM ClusterDiscovery
 		WHERE (type=? AND port=? OR type=? AND hostname=?)
 		AND lastpingat>` + t.now() + `-? AND lastpingat<` + t.now() + `+1000 ORDER BY id`
 	args := []any{reportType, clusterNumber(cluster), groupType, cluster, serving.RowValidity.Milliseconds()}
+
 	var found []serving.Row
 	err := connbudget.Query(ctx, t.pool(), t.d.Rebind(query), args, func(rows *sql.Rows) error {
 		var row serving.Row
@@ -77,6 +81,7 @@ func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.R
 		if err := rows.Scan(&row.ID, &text, &row.Size, &age); err != nil {
 			return err
 		}
+
 		row.Age = time.Duration(max(age, 0)) * time.Millisecond
 		if id, ok := strings.CutSuffix(row.ID, reportSuffix); ok && json.Unmarshal([]byte(text), &row.Report) == nil {
 			row.ID = id

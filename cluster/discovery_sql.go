@@ -45,8 +45,8 @@ type sqlTable struct {
 	db DB
 
 	mu    sync.Mutex
-	ready bool
-	d     dialect.Dialect
+	ready bool            // the migrations have been applied
+	d     dialect.Dialect // set together with ready
 }
 
 // SQLDiscovery keeps one row per process in the table ClusterDiscovery, which it creates on first
@@ -71,6 +71,7 @@ func (t *sqlTable) prepare(ctx context.Context) error {
 	if t.ready {
 		return nil
 	}
+
 	d, err := dialect.Of(t.db.DriverName())
 	if err != nil {
 		return err
@@ -81,6 +82,7 @@ func (t *sqlTable) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	t.d = d
 	t.ready = true
 	return nil
@@ -106,6 +108,7 @@ func (t *sqlTable) Register(ctx context.Context, e Entry) error {
 	if err := t.prepare(ctx); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
+
 	if _, err := t.pool().ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id=?`), e.ID); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
@@ -127,10 +130,12 @@ func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
 	if err := t.prepare(ctx); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
+
 	res, err := t.pool().ExecContext(ctx, t.d.Rebind(`UPDATE ClusterDiscovery SET lastpingat=`+t.now()+` WHERE id=?`), id)
 	if err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
+
 	// MySQL counts only changed rows, and a second heartbeat within one millisecond changes
 	// nothing.
 	if n, err := res.RowsAffected(); err == nil && n == 0 {
@@ -138,6 +143,8 @@ func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
 			return errors.Join(errors.New("cluster: the row of this process is gone from ClusterDiscovery"), err)
 		}
 	}
+
+	// Each renewal also deletes the stale rows, of any cluster.
 	if _, err := t.pool().ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type IN (?,?,?) AND lastpingat<`+t.now()+`-?`), entryType, groupType, reportType, staleAfter.Milliseconds()); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
@@ -157,9 +164,11 @@ func (t *sqlTable) Seeds(ctx context.Context, clusterName string) ([]Entry, erro
 	if err := t.prepare(ctx); err != nil {
 		return nil, fmt.Errorf("cluster: discovery table: %w", err)
 	}
+
 	ctx = connbudget.UrgentPoll(ctx)
 	query := t.d.Rebind(`SELECT id, type, clustername, hostname, gossipport, port, createat, lastpingat FROM ClusterDiscovery WHERE type=? AND clustername=? AND lastpingat>` + t.now() + `-? ORDER BY lastpingat DESC, id`)
 	args := []any{entryType, clusterName, staleAfter.Milliseconds()}
+
 	var entries []Entry
 	err := connbudget.Query(ctx, t.pool(), query, args, func(rows *sql.Rows) error {
 		var e Entry

@@ -37,12 +37,14 @@ func (c *dnsCache) lookup(ctx context.Context, host string) (net.IP, error) {
 	if ip := net.ParseIP(host); ip != nil {
 		return ip, nil
 	}
+
 	c.mu.Lock()
 	old, ok := c.entries[host]
 	c.mu.Unlock()
 	if ok && time.Since(old.resolvedAt) < dnsTTL {
 		return old.ip, nil
 	}
+
 	ip, err := resolveIP(ctx, c.resolver, host)
 	if err != nil {
 		if ok && time.Since(old.resolvedAt) < dnsStaleTTL {
@@ -50,6 +52,7 @@ func (c *dnsCache) lookup(ctx context.Context, host string) (net.IP, error) {
 		}
 		return nil, err
 	}
+
 	c.mu.Lock()
 	c.entries[host] = dnsEntry{ip, time.Now()}
 	c.mu.Unlock()

@@ -18,9 +18,22 @@
 //
 //	replies := node.Gather(ctx, "greet", []byte("world")) // one reply from each member
 //
-// It is not a consensus system. [Node.Alive] is one node's view, and views differ while nodes
-// cannot communicate. [Node.Owner] divides work that may run twice among the members of that view.
-// Use package election for work that must happen only once. Messages are kept in memory only.
+// [Node.Request] calls the handler of a single member, and returns that handler's result:
+//
+//	node.Handle("upper", func(ctx context.Context, from string, word []byte) ([]byte, error) {
+//		if len(word) == 0 {
+//			return nil, errors.New("the word is empty") // the caller gets a *RemoteError
+//		}
+//		return bytes.ToUpper(word), nil
+//	})
+//
+//	ctx, cancel := context.WithTimeout(ctx, time.Second) // Request waits for a failed member
+//	defer cancel()
+//	response, err := node.Request(ctx, node.Owner("world", nil), "upper", []byte("world"))
+//
+// The package is not a consensus system. [Node.Alive] is one node's view, and views differ while
+// nodes cannot communicate. [Node.Owner] divides work that may run twice among the members of that
+// view. Use package election for work that must happen only once. Messages are kept in memory only.
 //
 // The [guide] covers deployment, the ways to send, failure detection and readiness. For
 // troubleshooting, see [operations]. Package clustertest runs nodes on a simulated network.

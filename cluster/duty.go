@@ -8,6 +8,8 @@ import (
 	"github.com/nines-go/nines/internal/duty"
 )
 
+// init lets other packages share their polls without importing this one. A poll is shared only if
+// it reads the database that holds the node's discovery table.
 func init() {
 	duty.Of = func(node, db any, name string) duty.Duty {
 		if outer, ok := node.(interface{ embedded() *Node }); ok && db != nil {
@@ -32,6 +34,7 @@ type sharedPoll struct {
 	name string
 }
 
+// Offer implements duty.Duty.
 func (p sharedPoll) Offer(on bool) {
 	r := &p.node.roster
 	r.mu.Lock()
@@ -39,6 +42,7 @@ func (p sharedPoll) Offer(on bool) {
 	if slices.Contains(r.self.Polls, p.name) == on || (on && len(r.self.Polls) >= maxPolls) {
 		return
 	}
+
 	r.changeSelfLocked(func(in *membership.Info) {
 		in.Polls = slices.DeleteFunc(slices.Clone(in.Polls), func(name string) bool { return name == p.name })
 		if on {
@@ -47,6 +51,7 @@ func (p sharedPoll) Offer(on bool) {
 	})
 }
 
+// Covered implements duty.Duty.
 func (p sharedPoll) Covered(except string) bool {
 	self := p.node.ID()
 	return slices.ContainsFunc(p.node.Alive(), func(id string) bool {

@@ -78,6 +78,7 @@ func parseEnvelope(b []byte) (m message, err error) {
 	if len(b) < 2 || len(b) < 2+int(b[1]) {
 		return m, errEnvelope
 	}
+
 	m.kind, m.topic, b = b[0], string(b[2:2+int(b[1])]), b[2+int(b[1]):]
 	switch m.kind {
 	case kindPost:
@@ -93,6 +94,7 @@ func parseEnvelope(b []byte) (m message, err error) {
 	default:
 		return m, errEnvelope
 	}
+
 	m.body = b
 	return m, nil
 }

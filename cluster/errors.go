@@ -47,6 +47,7 @@ func (e *PeersError) Error() string {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster: %d members have not acknowledged the message", len(ids))
 	for _, id := range ids {

@@ -67,15 +67,18 @@ func (l *eventLog) record(e membership.Member, m Member) {
 	if e.Info != nil {
 		next.revision = e.Info.Revision
 	}
+
 	// The last condition skips processes that are known only from the reports of peers.
 	if next == prev || next.state == "" || (prev.state == "" && !e.InView && e.Info == nil) {
 		return
 	}
+
 	l.recorded[e.ID] = next
 	args := []any{"member", m.Name, "id", m.ID}
 	if m.Addr != "" {
 		args = append(args, "addr", m.Addr)
 	}
+
 	switch {
 	case next.state == prev.state && next.state == FateAlive:
 		l.add(EventUpdated, m)
@@ -114,6 +117,7 @@ func (l *eventLog) prune(r *roster) {
 	maps.DeleteFunc(l.recorded, func(id string, _ recordedState) bool { return r.table.Get(id).ID == "" })
 }
 
+// add stores an event, and drops the oldest one if the log is full.
 func (l *eventLog) add(kind string, m Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,7 +15,8 @@ const maxSettleDelay = time.Minute
 
 // firstView holds what the dialer needs to decide when the view settles. A node that settles
 // without a running member acts as the other side of a partition: its hub, for example, starts the
-// cluster's topics again. So timings.settle passes without effect while the database is only slow.
+// cluster's topics again. The view therefore does not settle at timings.settle while the database
+// is only slow.
 type firstView struct {
 	due          time.Time // timings.settle after the start of Run
 	acknowledged bool      // a target has this node as a member
@@ -41,12 +42,14 @@ func (d *dialer) awaitRegistration(ctx context.Context) {
 			}
 		}
 	}
+
 	select {
 	case <-d.registry.registered:
 	case <-time.After(time.Until(d.first.due)):
 	case <-ctx.Done():
 		return
 	}
+
 	select {
 	case <-d.registry.registered:
 	default:
@@ -64,6 +67,7 @@ func (d *dialer) maySettle(resolved, tried bool) bool {
 			return false
 		}
 	}
+
 	// An acknowledgement alone is not enough: its sender may be starting too, and enters the view
 	// only when its link is up.
 	return overdue >= 0 || (((resolved && works) || (d.first.acknowledged && tried)) && !d.gossipIsAhead())
@@ -79,10 +83,12 @@ func (d *dialer) mayStillJoin(t target) bool {
 	if m.InView || m.Left {
 		return false
 	}
+
 	state := d.states[t.key]
 	if res := state.last; res != nil && res.err != nil && dialResult(res.err) != control.NoResponse {
 		return false
 	}
+
 	handshake := slack.Of(d.cfg.Network)
 	if at := state.responded.Load(); at != nil { // it may count as failed until its link is up
 		return time.Since(*at) < attemptTimeoutFactor*d.roster.timings.dial+handshake
@@ -90,6 +96,7 @@ func (d *dialer) mayStillJoin(t target) bool {
 	if m.Down() || (!m.InGossip && d.hasBeenMember(t.entry)) {
 		return false
 	}
+
 	// The first attempt may have begun before the speed of the database was known.
 	waited := time.Since(d.started)
 	return (state.last == nil && waited < d.roster.timings.firstRound) || waited < handshake/2

@@ -44,6 +44,7 @@ func (n *Node) SetFlag(ctx context.Context, name, value string, ttl time.Duratio
 	case ttl <= 0 || ttl > maxFlagTTL:
 		return fmt.Errorf("cluster: flag %q has a TTL of %v; use one above 0 and up to %v, or ClearFlag", name, ttl, maxFlagTTL)
 	}
+
 	return n.putFlag(ctx, name, value, ttl)
 }
 
@@ -63,6 +64,7 @@ func (n *Node) putFlag(ctx context.Context, name, value string, ttl time.Duratio
 	if err := n.flags.set(name, value, n.ID(), ttl); err != nil {
 		return err
 	}
+
 	if n.cfg.Single || !n.run.isRunning() {
 		return nil
 	}
@@ -111,6 +113,7 @@ func (t *flagTable) set(name, value, by string, ttl time.Duration) error {
 	}
 	t.flags[name] = flag{value: value, by: by, version: old.version + 1, expires: now + ttl}
 	t.mu.Unlock()
+
 	t.watchers.notify()
 	return nil
 }
@@ -126,6 +129,7 @@ func (t *flagTable) has(name string) bool {
 func (t *flagTable) get(name string) (value string, remaining time.Duration, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	f := t.flags[name]
 	remaining = f.expires - t.clock()
 	if f.version == 0 || remaining <= 0 {
@@ -137,12 +141,14 @@ func (t *flagTable) get(name string) (value string, remaining time.Duration, ok 
 func (t *flagTable) list() (flags []Flag) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	now := t.clock()
 	for name, f := range t.flags {
 		if f.expires > now {
 			flags = append(flags, Flag{Name: name, Value: f.value, By: f.by, Remaining: f.expires - now})
 		}
 	}
+
 	slices.SortFunc(flags, func(a, b Flag) int { return cmp.Compare(a.Name, b.Name) })
 	return flags
 }
@@ -162,6 +168,7 @@ func (t *flagTable) liveLocked() (live int) {
 func (t *flagTable) export() (flags []membership.Flag) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	now := t.clock()
 	for name, f := range t.flags {
 		flags = append(flags, membership.Flag{
@@ -184,6 +191,7 @@ func (t *flagTable) merge(flags []membership.Flag) {
 		if len(in.Name) == 0 || len(in.Name) > maxFlagName || len(in.Value) > maxTagBytes {
 			continue
 		}
+
 		f := flag{in.Value, in.By, in.Version, now + min(time.Duration(max(in.Remaining, 0))*time.Millisecond, maxFlagTTL)}
 		switch old, ok := t.flags[in.Name]; {
 		case ok && old.version == f.version && old.by == f.by:
@@ -213,6 +221,7 @@ func (t *flagTable) sweep(last time.Duration) (now time.Duration) {
 		}
 	}
 	t.mu.Unlock()
+
 	if expired {
 		t.watchers.notify()
 	}

@@ -14,18 +14,20 @@ import (
 // rejoins when it can.
 //
 // Forget returns ErrNoMember for an unknown ID, and another error for a member that is present or
-// has left. A *PeersError lists the peers that were not reached before ctx ended; they are told
+// has left. A *PeersError lists the peers that were not reached before ctx ended; they are notified
 // later.
 func (n *Node) Forget(ctx context.Context, id string) error {
 	if n.run.life.Closed() {
 		return ErrClosed
 	}
+
 	var fate, name string
 	n.roster.update(func(t *membership.Table, now time.Time) {
 		e := t.Get(id)
 		if e.OnlyReported() {
 			return
 		}
+
 		fate = e.State
 		name = id
 		if e.Info != nil {
@@ -35,6 +37,7 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 			t.Forget(id, now)
 		}
 	})
+
 	switch fate {
 	case "":
 		return fmt.Errorf("cluster: forget %q: %w: give the ID of one that is dead or failed", id, ErrNoMember)
@@ -42,6 +45,7 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 	default:
 		return fmt.Errorf("cluster: forget %s: it is %s: only a dead or failed member can be forgotten", name, fate)
 	}
+
 	n.log.Info("member forgotten", "peer", id, "name", name)
 	err := n.announcer.announceAndWait(ctx)
 	if n.cfg.Discovery != nil {

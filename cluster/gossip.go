@@ -46,6 +46,7 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 		meta:       gossipMeta(byte(n.protocol), 1),
 		onDatagram: n.roster.handleDatagram,
 	}
+
 	c := gossipConfig(n.roster.timings, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
 	if n.sql != nil && n.sql.cfg.Only {
 		// A datagram may wait for a heartbeat at either end. All paths lead through the table, so
@@ -53,11 +54,13 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 		c.ProbeTimeout = max(c.ProbeTimeout, WAN.timings().probeTimeout)
 		c.IndirectChecks = 0
 	}
+
 	c.Ping = &g.health
 	c.DisableTcpPingsForNode = func(id string) bool { // called when a probe has missed its deadline
 		g.health.add(1)
 		return n.roster.respondsToPings(id) || n.roster.member(id).Database
 	}
+
 	g.list, err = memberlist.Create(c)
 	if err != nil {
 		return fmt.Errorf("cluster: gossip: %w", err)
@@ -79,6 +82,7 @@ func gossipConfig(t timings, id, clusterName string, compress bool, w *transport
 	c.Label = clusterName
 	c.Transport = w
 	c.BindPort, c.AdvertisePort = w.Port(), w.Port()
+
 	c.ProbeInterval = t.probeInterval
 	c.ProbeTimeout = t.probeTimeout
 	c.GossipInterval = t.gossipInterval
@@ -92,6 +96,7 @@ func gossipConfig(t timings, id, clusterName string, compress bool, w *transport
 	c.RetransmitMult = 4
 	c.GossipToTheDeadTime = 30 * time.Second
 	c.EnableCompression = compress
+
 	c.Delegate = g
 	c.Events = g
 	c.Alive = g
@@ -117,6 +122,7 @@ func (g *gossiper) NotifyAlive(n *memberlist.Node) error {
 	return checkMeta(n.Meta, g.meta[1])
 }
 
+// handleJoin records that gossip lists a process.
 func (g *gossiper) handleJoin(id, addr string) {
 	g.roster.update(func(t *membership.Table, now time.Time) { t.GossipJoin(id, addr, now) })
 	g.roster.dialAfterReturn()
@@ -187,6 +193,7 @@ func (b *logBridge) Write(p []byte) (int, error) {
 	if strings.HasPrefix(line, "[ERR] memberlist: Conflicting") {
 		level = slog.LevelWarn
 	}
+
 	if i := strings.Index(line, "memberlist: "); i >= 0 {
 		line = line[i+len("memberlist: "):]
 	}

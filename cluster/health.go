@@ -26,6 +26,7 @@ func (n *Node) Members() []Member {
 	n.updatePaths()
 	n.roster.mu.Lock()
 	defer n.roster.mu.Unlock()
+
 	now := time.Now()
 	var members []Member
 	for _, e := range n.roster.table.All() {
@@ -33,6 +34,7 @@ func (n *Node) Members() []Member {
 			members = append(members, exportMember(n.roster.table, e, now))
 		}
 	}
+
 	slices.SortFunc(members, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	return members
 }
@@ -46,8 +48,10 @@ func (n *Node) baseStatus() Status {
 	n.updatePaths()
 	n.roster.mu.Lock()
 	defer n.roster.mu.Unlock()
+
 	now := time.Now()
 	n.roster.checkPauseLocked()
+
 	var s Status
 	replaced := n.roster.table.Replaced()
 	pongTimeout := maxPongAge(n.roster.table.Len())
@@ -56,6 +60,7 @@ func (n *Node) baseStatus() Status {
 		if e.State == "" || e.Left || e.Forgotten || replaced[e.ID] || neverMet {
 			continue
 		}
+
 		m := MemberStatus{Member: exportMember(n.roster.table, e, now)}
 		if e.ID == n.roster.id {
 			m.Reasons = n.ownReasonsLocked(now)
@@ -72,11 +77,13 @@ func (n *Node) baseStatus() Status {
 				})
 			}
 		}
+
 		sortReasons(m.Reasons)
 		m.Level = worstLevel(m.Reasons)
 		s.Members = append(s.Members, m)
 		s.Reasons = append(s.Reasons, m.Reasons...)
 	}
+
 	s.Flags = n.flags.list()
 	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Member.ID, b.Member.ID) })
 	sortReasons(s.Reasons)
@@ -90,6 +97,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	add := func(level Level, notReady bool, code, text, remedy string) {
 		reasons = append(reasons, Reason{Code: code, Text: text, Remedy: remedy, Level: level, NotReady: notReady})
 	}
+
 	if !n.roster.table.Settled() {
 		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run, unless the database or a peer is slow")
 	} else if !n.roster.control.Started() && !n.cfg.Single {
@@ -100,6 +108,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 			fmt.Sprintf("this node waits for %d members and has seen %d", n.cfg.MinMembers, n.roster.peakSize),
 			"start more nodes, or lower MinMembers")
 	}
+
 	delay := n.roster.pause.cpuDelay()
 	if n.roster.starvedLocked(delay) {
 		add(Amber, false, CodeStarved, cpulag.Describe(n.roster.longestWaitLocked(delay)), cpulag.Remedy)
@@ -107,9 +116,11 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if n.roster.frozenLocked(delay) {
 		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if this persists, check that peers can reach this node's port")
 	}
+
 	if n.roster.self.Draining {
 		add(Amber, true, CodeDraining, "this node is draining", "send new work to the others")
 	}
+
 	// A node that has had peers keeps serving, because they probably share the fault.
 	alone := n.roster.peakSize <= 1
 	if links := n.cfg.SQLLinks; alone && links != nil && links.Only && n.run.isRunning() {
@@ -122,6 +133,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	} else if err != nil {
 		add(Amber, false, CodeDiscovery, fmt.Sprintf("discovery fails: %v", err), "check the database or the name server; current members stay connected")
 	}
+
 	if !n.cfg.Single && n.cfg.InsecureNoKeys {
 		add(Amber, false, CodeKeyless, "this node runs without keys: anyone who reaches its port can join", "set Keys")
 	}
@@ -131,6 +143,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if n.roster.addrWarning != "" {
 		add(Amber, false, CodeAddress, n.roster.addrWarning, "set AdvertiseAddr")
 	}
+
 	evictions := 0
 	for _, e := range n.roster.table.All() {
 		// Each attempt to join refreshes Evicted, so an older value is obsolete.
@@ -143,6 +156,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 			fmt.Sprintf("this node was evicted by %d of its peers, which run an earlier release", evictions),
 			"upgrade those peers, or restart this node")
 	}
+
 	reasons = slices.Concat(reasons, n.registry.seedReasonsLocked(now), n.registry.rowReasonsLocked(now))
 	return n.arbiter.markYieldLocked(reasons, now)
 }
@@ -163,6 +177,7 @@ func (n *Node) updatePaths() {
 	if n.cfg.Single || !n.run.isRunning() {
 		return
 	}
+
 	ids := n.roster.linkedPeers()
 	for _, id := range ids {
 		offset, _, ok := n.mesh.Offset(id)
@@ -170,6 +185,7 @@ func (n *Node) updatePaths() {
 		if via == link.ViaDatabase {
 			via = ""
 		}
+
 		n.roster.mu.Lock()
 		n.detector.recordPathLocked(id)
 		n.roster.table.SetPath(id, via, offset, ok)
@@ -187,6 +203,7 @@ func (n *Node) Check(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
 	}
+
 	s := n.Status()
 	if len(s.Reasons) == 0 {
 		return nil
@@ -202,6 +219,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	defer n.Notify(changed)()
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
+
 	for {
 		err := n.Check(ctx)
 		if ce, ok := err.(*CheckError); err == nil || (ok && ce.Warning()) {
@@ -209,6 +227,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 		} else if !ok {
 			return err
 		}
+
 		select {
 		case <-changed:
 		case <-poll.C:

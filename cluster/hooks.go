@@ -30,12 +30,14 @@ func (q *hookQueue) add(members []Member) {
 	q.added.wake()
 }
 
+// next removes and returns the member that has waited longest.
 func (q *hookQueue) next() (m Member, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.order) == 0 {
 		return m, false
 	}
+
 	m = q.members[q.order[0]]
 	delete(q.members, m.ID)
 	q.order = q.order[1:]
@@ -50,6 +52,7 @@ func (q *hookQueue) run(ctx context.Context, memberChanged func(Member)) {
 			return
 		case <-q.added:
 		}
+
 		for m, ok := q.next(); ok && ctx.Err() == nil; m, ok = q.next() {
 			memberChanged(m)
 		}

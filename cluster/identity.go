@@ -9,8 +9,8 @@ import (
 	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
-// maxAhead is how far an ID may lie in the future before it is put down to a wrong clock. Nodes of
-// earlier releases refuse to start when they learn of such an ID.
+// maxAhead is how far an ID may lie in the future before it is attributed to a wrong clock. Nodes
+// of earlier releases refuse to start when they learn of such an ID.
 const maxAhead = 24 * time.Hour
 
 // newID returns a version 7 UUID. IDs sort by creation time, also within one process.
@@ -54,6 +54,7 @@ func highestID(t *membership.Table, now time.Time) string {
 			highest = max(highest, id)
 		}
 	}
+
 	if newest, _ := idTime(highest); newest.After(now) {
 		now = newest
 	}

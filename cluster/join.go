@@ -44,6 +44,7 @@ func (j *joiner) readFirstSeeds(ctx context.Context, start time.Time) []Entry {
 func (j *joiner) chooseID(ctx context.Context, seeds []Entry) {
 	ctx, cancel := context.WithTimeout(ctx, j.roster.timings.idQuery)
 	defer cancel()
+
 	var mu sync.Mutex
 	highest := ""
 	var wg sync.WaitGroup
@@ -57,11 +58,13 @@ func (j *joiner) chooseID(ctx context.Context, seeds []Entry) {
 			if err != nil || resp.ID == j.roster.selfID() {
 				return
 			}
+
 			mu.Lock()
 			highest = max(highest, resp.Highest, resp.ID)
 			mu.Unlock()
 		})
 	}
+
 	wg.Wait()
 	j.roster.raiseID(highest)
 }
@@ -73,6 +76,7 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 	dialTimeout := j.roster.timings.dial
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeoutFactor*dialTimeout+slack.Of(j.cfg.Network))
 	defer cancel()
+
 	addr := t.addr
 	if addr == "" {
 		if addr, err = j.resolve(ctx, *t.entry); err != nil {
@@ -82,6 +86,7 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 			return false, errSelf
 		}
 	}
+
 	start := time.Now()
 	q := joinQuery{ID: j.roster.selfID(), ByRow: t.entry != nil && t.entry.ID != ""}
 	stopLinking := func() {}
@@ -95,21 +100,24 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 	if err != nil {
 		return false, err
 	}
+
 	if resp.ID == j.roster.selfID() {
 		return false, errSelf
 	}
-	if resp.Fate == FateDead {
+	if resp.Fate == FateDead { // only an earlier release responds with this state
 		j.onEvicted(resp.ID)
 		return false, nil
 	}
 	if resp.Unlisted {
 		return false, errUnlisted
 	}
+
 	j.detector.redial(resp.ID, start)
 	if j.roster.member(resp.ID).InGossip && membership.Present(resp.Fate) {
 		j.flags.merge(resp.Flags)
 		return true, nil
 	}
+
 	// The first exchange of state makes each side refute any report of its own failure, and the
 	// second one delivers the refutations.
 	for range 2 {
@@ -117,6 +125,7 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 			return false, err
 		}
 	}
+
 	resp, err = j.sendJoinQuery(ctx, dialTimeout, addr, joinQuery{ID: j.roster.selfID()}, nil)
 	known = err == nil && membership.Present(resp.Fate)
 	if known {
@@ -136,6 +145,7 @@ func (j *joiner) linkEarly(id string) (stop func()) {
 			fn(id)
 		}
 	}
+
 	unlessKnown(j.detector.mesh.Connect)
 	return func() { unlessKnown(j.detector.mesh.Cancel) }
 }
@@ -165,6 +175,7 @@ func (j *joiner) sendJoinQuery(ctx context.Context, dialTimeout time.Duration, a
 	if onConnect != nil {
 		onConnect()
 	}
+
 	c, err := j.transport.Client(ctx, raw)
 	if err != nil {
 		return resp, err
@@ -175,6 +186,7 @@ func (j *joiner) sendJoinQuery(ctx context.Context, dialTimeout time.Duration, a
 	}
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
+
 	if _, err = c.Write([]byte{transport.KindQuery}); err == nil {
 		err = writeJSON(c, q)
 	}
@@ -184,6 +196,7 @@ func (j *joiner) sendJoinQuery(ctx context.Context, dialTimeout time.Duration, a
 	if err != nil {
 		return resp, fmt.Errorf("no answer: %w", err)
 	}
+
 	if _, ok := idTime(resp.ID); !ok {
 		return resp, errors.New("the response has no node ID")
 	}
@@ -195,6 +208,7 @@ func (j *joiner) answerJoinQuery(q joinQuery) joinResponse {
 	if q.ByRow && !j.registry.admits(q.ID) {
 		return joinResponse{ID: j.roster.selfID(), Unlisted: true}
 	}
+
 	j.roster.mu.Lock()
 	defer j.roster.mu.Unlock()
 	resp := joinResponse{ID: j.roster.id, Highest: highestID(j.roster.table, time.Now()), Now: time.Now().UnixMilli(), Version: j.cfg.Version}
@@ -203,6 +217,7 @@ func (j *joiner) answerJoinQuery(q joinQuery) joinResponse {
 		// The sender is evidently running, and one of an earlier release would exit on "dead".
 		resp.Fate = FateFailed
 	}
+
 	for _, f := range j.flags.export() {
 		if f.Remaining > 0 {
 			resp.Flags = append(resp.Flags, f)

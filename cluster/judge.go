@@ -27,6 +27,7 @@ func (c *customChecks) add(fn func(m Member) []Reason) (stop func()) {
 	c.mu.Lock()
 	c.all = append(slices.Clone(c.all), entry)
 	c.mu.Unlock()
+
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -42,6 +43,7 @@ func (c *customChecks) apply(s Status) Status {
 	if len(all) == 0 {
 		return s
 	}
+
 	for i := range s.Members {
 		m := &s.Members[i]
 		for _, fn := range all {
@@ -52,6 +54,7 @@ func (c *customChecks) apply(s Status) Status {
 		sortReasons(m.Reasons)
 		m.Level = worstLevel(m.Reasons)
 	}
+
 	sortReasons(s.Reasons)
 	s.Level = worstLevel(s.Reasons)
 	return s

@@ -9,6 +9,7 @@ import (
 
 const maxKeys = 16
 
+// checkKeys returns the errors of a list of keys, joined.
 func checkKeys(keys [][]byte) error {
 	var errs []error
 	for i, key := range keys {
@@ -19,6 +20,7 @@ func checkKeys(keys [][]byte) error {
 			errs = append(errs, fmt.Errorf("cluster: Keys[%d] and Keys[%d] are the same; remove one", j, i))
 		}
 	}
+
 	if len(keys) > maxKeys {
 		errs = append(errs, fmt.Errorf("cluster: Keys has %d; use at most %d", len(keys), maxKeys))
 	}
@@ -49,9 +51,11 @@ func (n *Node) SetKeys(keys [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return err
 	}
+
 	if err := n.keyring.SetKeys(keys); err != nil {
 		return fmt.Errorf("cluster: SetKeys: %w", err)
 	}
+
 	n.log.Info("keys replaced", "count", len(keys))
 	logWeakKeys(n.log, n.keyring)
 	if n.run.isRunning() && !n.cfg.Single {

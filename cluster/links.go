@@ -18,6 +18,7 @@ func (n *Node) initLinks() error {
 		roster:    &n.roster,
 		transport: n.transport,
 	}
+
 	n.detector = &detector{
 		timeout:   n.roster.timings.dial,
 		run:       &n.run,
@@ -26,6 +27,7 @@ func (n *Node) initLinks() error {
 		transport: n.transport,
 		sql:       n.sql,
 	}
+
 	mesh, err := link.New(link.Config{
 		Self:            n.ID(),
 		Cluster:         n.cfg.ClusterName,
@@ -71,6 +73,7 @@ func (n *Node) initLinks() error {
 	if err != nil {
 		return err
 	}
+
 	n.mesh = mesh
 	n.messenger.mesh = mesh
 	n.announcer.mesh = mesh
@@ -86,6 +89,7 @@ func (n *Node) handleControl(from string, _ link.Lane, b []byte) {
 	if !ok {
 		return
 	}
+
 	switch m.kind {
 	case kindInfo:
 		in, err := decodeInfo(from, m.body)
@@ -93,19 +97,23 @@ func (n *Node) handleControl(from string, _ link.Lane, b []byte) {
 			n.log.Warn("cannot decode a peer's member information", "peer", from, "err", err)
 			return
 		}
+
 		n.roster.applyInfo(in)
 		n.detector.handleReportedDeaths(in.Dead)
 		n.flags.merge(in.Flags)
 		n.roster.workNow.wake()
 		n.watchers.notify()
+
 		if m.id != 0 {
 			n.messenger.enqueueAsync(from, link.Control, envelope(kindAck, "", m.id), nil)
 		}
+
 	case kindProbe:
 		var p probe
 		if json.Unmarshal(m.body, &p) == nil {
 			n.detector.handleProbe(from, p)
 		}
+
 	case kindDead:
 		var ids []string
 		if json.Unmarshal(m.body, &ids) == nil {
@@ -132,12 +140,13 @@ func (n *Node) adjustLinkLocked(id string) {
 		n.mesh.Redial(id, time.Time{})
 		n.mesh.MarkUnreachable(id)
 		// The member may not notice a short separation by itself. If the queue is full, the next
-		// handshake tells it instead.
+		// handshake informs it instead.
 		b, _ := json.Marshal(probe{Absent: true})
 		_ = n.mesh.TryPost(id, laneControl, controlEnvelope(kindProbe, 0), b)
 	default:
 		n.mesh.Connect(id)
 	}
+
 	if e.Left || e.Dead {
 		n.messenger.calls.fail(id, ErrNoMember)
 	}
@@ -148,6 +157,7 @@ func (n *Node) recordEviction(by string) {
 	if n.run.life.Closed() {
 		return // peers also refuse a node that has left
 	}
+
 	if n.roster.member(by).Evicted.IsZero() {
 		n.log.Warn("a peer of an earlier release has evicted this node; restart either of them", "peer", by)
 	}

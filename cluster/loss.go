@@ -1,5 +1,6 @@
 package cluster
 
+// lossHandler is one call of Node.HandleLoss.
 type lossHandler struct {
 	topic string
 	fn    func(peer string, session uint64)

@@ -94,6 +94,7 @@ func (n *Node) Broadcast(ctx context.Context, topic string, payload []byte) erro
 	if err != nil {
 		return fmt.Errorf("cluster: broadcast %q: %w", topic, err)
 	}
+
 	var mu sync.Mutex
 	failed := map[string]error{}
 	forEachConcurrently(ids, func(id string) {
@@ -103,6 +104,7 @@ func (n *Node) Broadcast(ctx context.Context, topic string, payload []byte) erro
 			mu.Unlock()
 		}
 	})
+
 	if len(failed) > 0 {
 		return &PeersError{Failed: failed}
 	}
@@ -130,6 +132,7 @@ func (n *Node) Gather(ctx context.Context, topic string, payload []byte) map[str
 	if err != nil {
 		return map[string]Reply{}
 	}
+
 	var mu sync.Mutex
 	replies := make(map[string]Reply, len(ids))
 	forEachConcurrently(ids, func(id string) {
@@ -159,6 +162,7 @@ func (n *Node) waitForView(ctx context.Context) ([]string, error) {
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
+
 	if n.run.life.Closed() && n.Alive() == nil {
 		return nil, ErrClosed
 	}

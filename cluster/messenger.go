@@ -52,6 +52,7 @@ func (ms *messenger) post(ctx context.Context, to, topic string, payload []byte)
 	if ms.postFast(to, topic, payload, true) {
 		return nil
 	}
+
 	if err := ms.waitAndCheckSend(ctx, to, topic, payload); err != nil {
 		return sendError("post", to, topic, err)
 	}
@@ -63,7 +64,7 @@ func (ms *messenger) post(ctx context.Context, to, topic string, payload []byte)
 
 // postFast tries to post a valid message to a peer without allocating or taking the roster's lock.
 // If it returns false, nothing was posted, and the caller's slow path posts the message or finds
-// the error. wait tells the link whether the caller may block.
+// the error. wait says whether the caller may block.
 func (ms *messenger) postFast(to, topic string, payload []byte, wait bool) bool {
 	m := ms.fastPath.Load()
 	if m == nil || topic == "" || len(topic) > MaxTopic || len(payload) > ms.maxMessage {
@@ -76,6 +77,7 @@ func (ms *messenger) tryPost(to, topic string, payload []byte) error {
 	if ms.postFast(to, topic, payload, false) {
 		return nil
 	}
+
 	if err := ms.checkSend(to, topic, payload); err != nil {
 		return sendError("post", to, topic, err)
 	}
@@ -99,6 +101,7 @@ func (ms *messenger) request(ctx context.Context, to, topic string, payload []by
 	if err := ms.waitAndCheckSend(ctx, to, topic, payload); err != nil {
 		return nil, sendError("request", to, topic, err)
 	}
+
 	if to == ms.roster.selfID() {
 		done := make(chan callResult, 1)
 		err := ms.deliverLocal(ctx, topic, payload, func(b []byte, err error) {
@@ -107,6 +110,7 @@ func (ms *messenger) request(ctx context.Context, to, topic string, payload []by
 		if err != nil {
 			return nil, sendError("request", to, topic, err)
 		}
+
 		select {
 		case res := <-done:
 			return res.payload, sendError("request", to, topic, res.err)
@@ -116,6 +120,7 @@ func (ms *messenger) request(ctx context.Context, to, topic string, payload []by
 			return nil, sendError("request", to, topic, ErrClosed)
 		}
 	}
+
 	b, err := ms.roundTrip(ctx, to, laneLive, kindRequest, topic, payload)
 	return b, sendError("request", to, topic, err)
 }
@@ -129,6 +134,7 @@ func (ms *messenger) checkSend(to, topic string, payload []byte) error {
 	case len(payload) > ms.maxMessage:
 		return ErrTooLarge
 	}
+
 	select {
 	case <-ms.run.running:
 	default:
@@ -142,6 +148,7 @@ func (ms *messenger) checkSend(to, topic string, payload []byte) error {
 		return ErrClosed
 	default:
 	}
+
 	if to == ms.roster.selfID() {
 		return nil
 	}
@@ -157,6 +164,7 @@ func (ms *messenger) waitAndCheckSend(ctx context.Context, to, topic string, pay
 	if len(payload) > ms.maxMessage {
 		return ErrTooLarge
 	}
+
 	select {
 	case <-ms.run.running:
 	default:
@@ -179,16 +187,19 @@ func (ms *messenger) roundTrip(ctx context.Context, to string, lane link.Lane, k
 	if ms.mesh == nil {
 		return nil, ErrNoMember // with Config.Single there are no peers
 	}
+
 	id, c := ms.calls.add(to, ms.mesh.Session(to))
 	defer ms.calls.remove(id)
 	if err := ms.enqueue(ctx, to, lane, envelope(kind, topic, id), payload); err != nil {
 		return nil, err
 	}
+
 	// If the member ended before the call was added, nothing else would fail the call.
 	switch ms.roster.state(to) {
 	case FateDead, FateLeft:
 		ms.calls.finish(to, id, callResult{err: ErrNoMember})
 	}
+
 	select {
 	case res := <-c.done:
 		return res.payload, res.err
@@ -238,11 +249,13 @@ func (ms *messenger) withLink(to string, post func() error) error {
 	if ms.mesh == nil {
 		return ErrNoMember // with Config.Single there are no peers
 	}
+
 	err := post()
 	if errors.Is(err, link.ErrNoPeer) && membership.Present(ms.roster.state(to)) {
 		ms.mesh.Connect(to)
 		err = post()
 	}
+
 	if err == nil {
 		ms.sent.Add(1)
 	}
@@ -289,6 +302,7 @@ func (ms *messenger) sendResponse(to string, id uint64, b []byte, err error) {
 	if ms.run.ctx.Err() != nil {
 		return // The node is stopping. The request fails when its sender notices that.
 	}
+
 	head := envelope(kindResponse, "", id)
 	switch {
 	case err == nil && len(b) > ms.maxMessage:
@@ -305,6 +319,7 @@ func (ms *messenger) sendResponse(to string, id uint64, b []byte, err error) {
 	default:
 		head, b = append(head, statusError), []byte(err.Error())
 	}
+
 	lane := link.Control
 	if len(b) > maxControlResponse {
 		lane = link.Bulk

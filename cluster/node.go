@@ -51,6 +51,7 @@ func New(cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	if cfg.NodeName == "" {
 		cfg.NodeName, _ = os.Hostname()
 	}
@@ -70,6 +71,7 @@ func New(cfg Config) (*Node, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+
 	n := &Node{
 		cfg:      cfg,
 		log:      cfg.Logger.With("node", cfg.NodeName),
@@ -86,6 +88,7 @@ func (n *Node) initComponents() {
 	now := time.Now()
 	n.run = runState{running: make(chan struct{}), ended: make(chan struct{})}
 	n.watchers = watchers{all: map[*watcher]struct{}{}}
+
 	self := &membership.Info{
 		ID:          newID(),
 		Name:        cfg.NodeName,
@@ -103,6 +106,7 @@ func (n *Node) initComponents() {
 		Economy:     cfg.Profile == Economy,
 		FailMillis:  int32(timings.detector.Fail.Milliseconds()),
 	}
+
 	tableConfig := membership.Config{
 		Timeouts:    timings.detector,
 		ForgetAfter: cfg.ForgetAfter,
@@ -128,6 +132,7 @@ func (n *Node) initComponents() {
 	}
 	n.roster.control = control.New(cfg.controlConfig(timings), n.roster.table)
 	n.flags = flagTable{clock: pause.clock, watchers: &n.watchers, flags: map[string]flag{}}
+
 	n.messenger = messenger{
 		maxMessage: cfg.MaxMessage,
 		log:        n.log,
@@ -141,6 +146,7 @@ func (n *Node) initComponents() {
 			ErrNoHandler: ErrNoHandler,
 		}),
 	}
+
 	n.announcer = announcer{
 		run:       &n.run,
 		roster:    &n.roster,
@@ -157,6 +163,7 @@ func (n *Node) initComponents() {
 		attempted:  newWakeup(),
 		renewNow:   newWakeup(),
 	}
+
 	n.joiner = joiner{
 		cfg:       cfg,
 		roster:    &n.roster,
@@ -165,6 +172,7 @@ func (n *Node) initComponents() {
 		dns:       newDNSCache(),
 		onEvicted: n.recordEviction,
 	}
+
 	n.arbiter = arbiter{
 		cfg:       cfg,
 		log:       n.log,
@@ -175,8 +183,10 @@ func (n *Node) initComponents() {
 		exchange:  newWakeup(),
 	}
 	n.arbiter.verdict.Store(&control.Verdict{})
+
 	n.events = eventLog{log: n.log, recorded: map[string]recordedState{}}
 	n.hooks = newHookQueue()
+
 	if self.SQLLinks {
 		n.sql = &sqlPaths{Network: cfg.Network, cfg: *cfg.SQLLinks, roster: &n.roster, mute: map[string]time.Time{}}
 		n.arbiter.sql = n.sql
@@ -184,6 +194,7 @@ func (n *Node) initComponents() {
 	}
 }
 
+// controlConfig describes the node to its control.Machine.
 func (c *Config) controlConfig(t timings) control.Config {
 	cfg := control.Config{
 		Timeouts:     t.detector,
@@ -192,6 +203,7 @@ func (c *Config) controlConfig(t timings) control.Config {
 		SQLLinks:     c.SQLLinks != nil,
 		Portless:     c.SQLLinks != nil && c.SQLLinks.Only,
 	}
+
 	switch c.Discovery.(type) {
 	case serving.Table:
 		cfg.Table = true

@@ -15,9 +15,9 @@ import (
 //
 // Owner returns the ID of a member of [Node.Alive] that is not draining, and for which eligible
 // returns true. A nil eligible accepts every member, including workers. The result is "" if no
-// member qualifies, before the view has settled, and after Run has ended. Owner does no I/O and holds
-// no lock while it calls eligible, which may therefore call [Node.Tag]. It may skip that call for a
-// member that would not be chosen.
+// member qualifies, before the view has settled, and after Run has ended. Owner does no I/O and
+// holds no lock while it calls eligible, which may therefore call [Node.Tag]. It may skip that call
+// for a member that would not be chosen.
 //
 // Nodes with the same view and the same eligible agree. A member that joins or leaves moves only its
 // own keys, and [Node.Notify] signals such changes. The owner is the member with the highest SHA-256

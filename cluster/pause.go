@@ -25,25 +25,27 @@ const pauseTick = membership.Tick
 //	            exists, or the grace period has expired ---------> running
 //
 // While it is paused, the node carries TagPaused, and is not ready unless its own work has caused
-// the pause (starvation.go). During the grace period, which is the threshold plus one second, it
-// marks no member as failed. Two invariants hold:
+// the pause (pause_starvation.go). During the grace period, which is the threshold plus one second,
+// it marks no member as failed. Two invariants hold:
 //
 //   - Code that draws conclusions from silence first calls checkPauseLocked, because after a pause
 //     any goroutine may run before the tick loop.
 //   - Only evidence that was requested after the latest pause ends the paused state. Callers note
-//     the pause count before they ask, and pass it to leavePaused.
+//     the pause count before they send a request, and pass it to leavePaused.
 type pauseDetector struct {
 	clock     func() time.Duration
 	cpuDelay  func() time.Duration
 	threshold time.Duration
 	last      atomic.Int64 // the clock's reading at the start of the current interval
-	count     atomic.Int64
+	count     atomic.Int64 // the pauses so far
 
 	cpuUsed  func() time.Duration
 	lastUsed atomic.Int64 // its reading at the start of the current interval
 	worked   atomic.Bool  // the process kept computing during the latest pause
 }
 
+// newPauseDetector returns a detector that reads the host's clocks. If the network has a clock of
+// its own, the detector uses that and ignores the CPU.
 func newPauseDetector(threshold time.Duration, network Network) *pauseDetector {
 	p := &pauseDetector{threshold: threshold, clock: boottime, cpuDelay: cpulag.Delay, cpuUsed: cpulag.Used}
 	if b, ok := network.(interface{ Boottime() time.Duration }); ok {
@@ -108,16 +110,18 @@ func (r *roster) checkPauseLocked() {
 }
 
 // enterPausedLocked enters the paused state after a pause of the given length, and has the dialer
-// ask the peers for acknowledgement.
+// request an acknowledgement from the peers.
 func (r *roster) enterPausedLocked(gap time.Duration) {
 	if !r.run.isRunning() {
 		return
 	}
+
 	now := time.Now()
 	r.table.Resume(now, r.pause.threshold+time.Second)
 	r.paused = true
 	r.starvation.pause = gap
 	r.changeSelfLocked(func(in *membership.Info) { in.Tags[TagPaused] = now.UTC().Format(time.RFC3339Nano) })
+
 	r.dialNow.wake()
 	r.watchers.notify()
 	r.unloggedPause = gap // tickPause logs it outside the lock

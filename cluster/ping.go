@@ -40,11 +40,13 @@ func (d *detector) pingNextBatch() {
 			ids = append(ids, id)
 		}
 	}
+
 	slices.Sort(ids)
 	first := 0
 	for first < len(ids) && ids[first] <= d.lastPinged {
 		first++
 	}
+
 	var addrs []string
 	for i := range min(pingBatchSize, len(ids)) {
 		id := ids[(first+i)%len(ids)]
@@ -52,6 +54,7 @@ func (d *detector) pingNextBatch() {
 		addrs = append(addrs, d.roster.table.Get(id).Addr)
 	}
 	d.roster.mu.Unlock()
+
 	for _, a := range addrs {
 		d.transport.Ping(a)
 	}
@@ -66,9 +69,11 @@ func (d *detector) handlePong(from string) {
 	last, _ := d.roster.control.LastPong(from)
 	d.roster.control.Pong(from, now)
 	d.roster.mu.Unlock()
+
 	if e.ID == "" || e.Linked {
 		return
 	}
+
 	d.roster.refute(from)
 	if e.Down() && last.Before(now.Add(-pingInterval)) {
 		d.redial(from, now.Add(-d.timeout))

@@ -60,6 +60,7 @@ func (p Profile) timings() timings {
 			Link:  4300 * time.Millisecond,
 		},
 	}
+
 	switch p {
 	case Local:
 		t.gossipInterval = 100 * time.Millisecond
@@ -80,6 +81,7 @@ func (p Profile) timings() timings {
 			Link:  15 * time.Second,
 		}
 	}
+
 	t.tableStall = t.detector.Ping
 	t.tablePoll = sqllink.IdleInterval
 	if p == Economy {
@@ -108,6 +110,7 @@ func (n *Node) stretchTimeouts() {
 		*d = stretch.Timeout
 	}
 	t.settle = 2 * stretch.Timeout // includes idQuery
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pause.threshold = t.pause

@@ -62,6 +62,7 @@ func writeJSON(w io.Writer, v any) error {
 	if len(b) > maxResponseSize {
 		return fmt.Errorf("request of %d bytes, want at most %d", len(b), maxResponseSize)
 	}
+
 	_, err = w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...))
 	return err
 }
@@ -76,6 +77,7 @@ func readJSON(r io.Reader, v any, limit int) error {
 	if n > limit {
 		return fmt.Errorf("response of %d bytes, want at most %d", n, limit)
 	}
+
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
 		return err

@@ -18,14 +18,18 @@ type route struct {
 func race(ctx context.Context, routes ...route) (c net.Conn, via string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type result struct {
 		c   net.Conn
 		via string
 		err error
 	}
+
 	results := make(chan result)
 	var errs []error
 	for inFlight := 0; inFlight > 0 || len(routes) > 0; {
+		// While dials are in flight, the next route starts when its delay has passed. Each result
+		// begins that delay again.
 		var next <-chan time.Time
 		if len(routes) > 0 && inFlight > 0 {
 			next = time.After(routes[0].delay)
@@ -48,6 +52,7 @@ func race(ctx context.Context, routes ...route) (c net.Conn, via string, err err
 			case <-next:
 			}
 		}
+
 		dial := routes[0].dial
 		routes = routes[1:]
 		inFlight++
@@ -56,6 +61,7 @@ func race(ctx context.Context, routes ...route) (c net.Conn, via string, err err
 			results <- result{c, via, err}
 		}()
 	}
+
 	if c == nil {
 		return nil, "", errors.Join(errs...)
 	}

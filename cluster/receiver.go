@@ -25,11 +25,13 @@ func (ms *messenger) receiveControl(from string, b []byte) (m message, ok bool) 
 		}
 		return m, err == nil
 	}
+
 	m, err := parseEnvelope(b)
 	if err != nil {
 		ms.log.Warn("message cannot be read", "peer", from, "err", err)
 		return m, false
 	}
+
 	switch m.kind { // other kinds do not belong on this lane and are dropped
 	case kindAck:
 		ms.calls.finish(from, m.id, callResult{})
@@ -64,6 +66,7 @@ func (r *receiver) Take(b []byte) bool {
 	if len(b) < 2 || len(b) < 2+int(b[1]) || r.blockedAcks.Load() > 0 {
 		return false
 	}
+
 	kind := b[0]
 	name := b[2 : 2+int(b[1])]
 	body := b[2+int(b[1]):]
@@ -80,6 +83,8 @@ func (r *receiver) Take(b []byte) bool {
 	default:
 		return false
 	}
+
+	// Only a request passes its ID to the inbox, which responds. Flush acknowledges the sends.
 	if kind != kindSend {
 		return r.w.TryAdd(name, body, id)
 	}
@@ -123,11 +128,13 @@ func (r *receiver) Handle(b []byte) {
 	if len(b) > 0 && b[0] >= kindInfo {
 		return // a control message on the wrong lane, or a kind from a later release
 	}
+
 	m, err := parseEnvelope(b)
 	if err != nil {
 		r.ms.log.Warn("message cannot be read", "peer", r.from, "err", err)
 		return
 	}
+
 	switch m.kind {
 	case kindAck:
 		r.ms.calls.finish(r.from, m.id, callResult{})
@@ -136,6 +143,7 @@ func (r *receiver) Handle(b []byte) {
 		r.ms.calls.finish(r.from, m.id, decodeResponse(r.from, m))
 		return
 	}
+
 	var request uint64
 	if m.kind == kindRequest {
 		request = m.id

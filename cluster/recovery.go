@@ -13,9 +13,9 @@ import (
 // recoveryInterval separates the attempts to end the time for recovery.
 const recoveryInterval = 200 * time.Millisecond
 
-// recovery shortens the time after an outage of the database in which a node with SQLLinks excuses
-// its peers and has no authority. That time is needed while a peer may still lack the database, may
-// consider this node failed, or may have started without finding it.
+// recovery shortens the time after an outage of the database in which a node with SQLLinks exempts
+// its peers from failure detection and has no authority. That time is needed while a peer may still
+// lack the database, may consider this node failed, or may have started without finding it.
 type recovery struct {
 	detector *detector
 	registry *registry
@@ -30,15 +30,18 @@ func (r recovery) run(ctx context.Context) {
 			return
 		case <-table.Resumed():
 		}
+
 		for s := table.State(); s.Recovering && s.Stalled == 0; s = table.State() {
 			for _, id := range r.peers() {
 				r.detector.mesh.Redial(id, time.Time{})
 			}
+
 			// The round trips come last, because all pairs of nodes make them, and because they must
 			// include a process that joins during the read.
 			if began := time.Now(); r.nobodyOutside(ctx) && r.peersRespond(ctx) {
 				table.EndRecovery(began)
 			}
+
 			if backoff.Sleep(ctx, recoveryInterval) != nil {
 				return
 			}
@@ -54,6 +57,7 @@ func (r recovery) peersRespond(ctx context.Context) bool {
 	d := r.detector
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeoutFactor*d.timeout)
 	defer cancel()
+
 	var failed atomic.Bool
 	failed.Store(d.roster.alive() == nil)
 	forEachConcurrently(r.peers(), func(id string) {

@@ -54,6 +54,7 @@ func (r *registry) read(ctx context.Context) (entries []Entry, err error) {
 		entries, err = r.list(ctx)
 		return err
 	})
+
 	op := opRead
 	// The caller's deadline may have been too short. Recording the error as that of a write lets
 	// the next registration clear or confirm it.
@@ -73,9 +74,11 @@ func (r *registry) list(ctx context.Context) ([]Entry, error) {
 		for i, e := range entries {
 			rows[i] = control.Entry{ID: e.ID, Addr: e.addr(r.cfg.defaultPort()), Anonymous: !isID(e.ID), Renewed: e.LastPingAt}
 		}
+
 		if r.failure() != nil {
 			r.renewNow.wake() // discovery is back, so a failed renewal need not wait for its backoff
 		}
+
 		r.roster.update(func(_ *membership.Table, now time.Time) {
 			r.roster.control.List(rows, began, now)
 		})
@@ -93,6 +96,7 @@ func (r *registry) admits(id string) bool {
 		defer r.roster.mu.Unlock()
 		return !r.roster.control.KeepsRows() || r.roster.control.Knows(id)
 	}
+
 	if !known() {
 		// If the read fails, the process is refused and tries again. It must learn that before its
 		// attempt times out, or it would yield to this node.
@@ -104,6 +108,7 @@ func (r *registry) admits(id string) bool {
 			}
 			return err
 		})
+
 		if err != nil && !known() {
 			r.roster.mu.Lock()
 			defer r.roster.mu.Unlock()
@@ -121,14 +126,17 @@ func (r *registry) admits(id string) bool {
 func (r *registry) call(ctx context.Context, fn func(ctx context.Context) error) error {
 	ctx, cancel := cpulag.WithTimeout(ctx, r.timeout())
 	defer cancel()
+
 	select {
 	case r.sem <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 	defer func() { <-r.sem }()
+
 	ctx, cancel = cpulag.WithTimeout(ctx, r.roster.timings.discovery)
 	defer cancel()
+
 	began := time.Now()
 	err := fn(ctx)
 	if err == nil {
@@ -148,12 +156,13 @@ const (
 	opWrite
 )
 
-// recordResult records the result of a read or write, and logs when discovery starts or
-// stops failing.
+// recordResult records the result of a read or write, and logs when discovery starts or stops
+// failing.
 func (r *registry) recordResult(op int, err error) {
 	if r.run.ctx.Err() != nil {
 		return
 	}
+
 	r.roster.mu.Lock()
 	previous := r.err
 	r.errs[op] = err
@@ -161,6 +170,7 @@ func (r *registry) recordResult(op int, err error) {
 	r.err = err
 	r.roster.control.SetDiscoveryFailing(err != nil)
 	r.roster.mu.Unlock()
+
 	switch {
 	case err != nil && previous == nil:
 		r.log.Warn("discovery fails", "err", err)
@@ -180,6 +190,7 @@ func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 		GossipPort:  adv.Port,
 		Port:        r.cfg.ServicePort,
 	}
+
 	registered := false
 	for failures := 0; ; {
 		err := r.call(ctx, func(ctx context.Context) error {
@@ -195,6 +206,7 @@ func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 			return r.cfg.Discovery.Register(ctx, e)
 		})
 		r.recordResult(opWrite, err)
+
 		wait := heartbeatInterval*9/10 + rand.N(heartbeatInterval/5)
 		if err != nil {
 			wait = min(time.Duration(failures+1)*time.Second, maxRetryInterval)
@@ -207,6 +219,7 @@ func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 			failures = 0
 		}
 		r.attempted.wake()
+
 		select {
 		case <-ctx.Done():
 			return

@@ -37,8 +37,8 @@ const (
 // relayer connects two members that cannot reach each other through a third. It plays both roles:
 // it dials through other members, and it forwards their streams.
 //
-// The dialing node asks the relay for a stream to the target's port, and then authenticates to the
-// target inside that stream, so the relay can neither read nor alter the traffic. The link's
+// The dialing node requests a stream to the target's port from the relay, and then authenticates to
+// the target inside that stream, so the relay can neither read nor alter the traffic. The link's
 // sequence numbers and acknowledgements work end to end, so switching between the direct and the
 // relayed path loses no message. The table of SQLLinks is the relay of last resort.
 type relayer struct {
@@ -65,6 +65,7 @@ func (r *relayer) connect(ctx context.Context, open openFunc, addr string, heade
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := c.Write(header); err != nil {
 		c.Close()
 		return nil, err
@@ -84,6 +85,7 @@ func (r *relayer) connectMember(ctx context.Context, open openFunc, id string, h
 	}
 	known := addr != "" && addr != r.roster.addr && !r.roster.table.Superseded(id)
 	r.roster.mu.Unlock()
+
 	if !known {
 		return nil, errors.New("its address is not known")
 	}
@@ -101,6 +103,7 @@ func (r *relayer) dial(ctx context.Context, to string) (c net.Conn, via string, 
 	if !r.sql.serves(to) {
 		return r.dialRelayed(ctx, to)
 	}
+
 	direct := func(ctx context.Context) (net.Conn, string, error) {
 		c, err := r.dialDirect(ctx, to)
 		return c, "", err
@@ -148,12 +151,14 @@ func (r *relayer) candidates(to string) func(yield func(id, addr string) bool) {
 		clear(addrs)
 	}
 	r.roster.mu.Unlock()
+
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(addrs)), func(id string) bool {
 		return !r.mesh.Up(id) || r.mesh.Via(id) != "" || !r.mesh.HasFeatures(id, link.FeatureRelay)
 	})
 	if (failed || r.sql.serves(to)) && len(ids) > 2 {
 		ids = []string{ids[0], ids[1+rand.IntN(len(ids)-1)]}
 	}
+
 	return func(yield func(id, addr string) bool) {
 		for _, id := range ids {
 			if !yield(id, addrs[id]) {
@@ -163,13 +168,14 @@ func (r *relayer) candidates(to string) func(yield func(id, addr string) bool) {
 	}
 }
 
-// dialThrough asks the relay with the given ID and address for a stream to a member. It then
-// authenticates to that member and tells it the relay's ID.
+// dialThrough requests a stream to a member from the relay with the given ID and address. It then
+// authenticates to that member and sends it the relay's ID.
 func (r *relayer) dialThrough(ctx context.Context, id, addr, to string) (_ net.Conn, err error) {
 	c, err := r.connect(ctx, r.dialTCP, addr, transport.KindRelay)
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer func() {
 		if !stop() && err == nil {
@@ -179,6 +185,7 @@ func (r *relayer) dialThrough(ctx context.Context, id, addr, to string) (_ net.C
 			c.Close()
 		}
 	}()
+
 	if _, err := c.Write(transport.ShortString(to)); err != nil {
 		return nil, err
 	}
@@ -189,6 +196,7 @@ func (r *relayer) dialThrough(ctx context.Context, id, addr, to string) (_ net.C
 	if status[0] != relayOK {
 		return nil, fmt.Errorf("it does not relay (%d)", status[0])
 	}
+
 	inner, err := r.transport.Client(ctx, c)
 	if err != nil {
 		return nil, err
@@ -206,6 +214,7 @@ func (r *relayer) serve(from net.Conn) {
 	if err != nil {
 		return
 	}
+
 	refuse := func(status byte) { _, _ = from.Write([]byte{status}) }
 	if r.active.Add(1) > maxRelayed {
 		r.active.Add(-1)
@@ -213,6 +222,7 @@ func (r *relayer) serve(from net.Conn) {
 		return
 	}
 	defer r.active.Add(-1)
+
 	r.roster.mu.Lock()
 	addr := ""
 	if e := r.roster.table.Get(to); e.Linked {
@@ -223,6 +233,7 @@ func (r *relayer) serve(from net.Conn) {
 		refuse(relayNoLink)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(r.transport.Context(), relayDialTimeout)
 	raw, err := r.dialTCP(ctx, addr)
 	cancel()
@@ -235,6 +246,7 @@ func (r *relayer) serve(from net.Conn) {
 		return
 	}
 	defer raw.Close()
+
 	if _, err := from.Write([]byte{relayOK}); err != nil {
 		return
 	}
@@ -252,6 +264,7 @@ func (r *relayer) serve(from net.Conn) {
 func splice(to, from net.Conn) {
 	defer to.Close()
 	defer from.Close()
+
 	b := make([]byte, relayBufferSize)
 	for {
 		_ = from.SetReadDeadline(time.Now().Add(relayIdleTimeout))

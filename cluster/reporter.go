@@ -43,6 +43,7 @@ func (r *reporter) sendDatagrams() {
 	if len(to) == 0 {
 		return
 	}
+
 	var row serving.Row
 	r.roster.withControl(func(m *control.Machine) { row = m.SendRow() })
 	b, _ := json.Marshal(row) // strings and numbers always encode
@@ -69,6 +70,7 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 				next = time.After(maxRetryInterval)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -78,6 +80,7 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 	}
 }
 
+// exchange makes one exchange of reports through the table, and renews the verdict.
 func (r *reporter) exchange(ctx context.Context) {
 	x := control.Exchange{Began: time.Now()}
 	x.Err = r.registry.call(ctx, func(ctx context.Context) (err error) {
@@ -88,6 +91,7 @@ func (r *reporter) exchange(ctx context.Context) {
 		x.Rows, err = r.table.ExchangeReports(ctx, r.registry.cfg.ClusterName, x.Own)
 		return err
 	})
+
 	x.Rows = slices.DeleteFunc(x.Rows, func(row serving.Row) bool { return !isID(row.ID) })
 	r.roster.withControl(func(m *control.Machine) {
 		m.EndExchange(x, time.Now())
@@ -95,6 +99,7 @@ func (r *reporter) exchange(ctx context.Context) {
 	})
 }
 
+// withdraw deletes this node's reports from the table.
 func (r *reporter) withdraw(ctx context.Context) error {
 	r.roster.withControl((*control.Machine).Withdraw)
 	return r.registry.call(ctx, func(ctx context.Context) error {
@@ -102,14 +107,15 @@ func (r *reporter) withdraw(ctx context.Context) error {
 	})
 }
 
-// askFitness asks the members that send no report for the results of their checks, if this node's
-// readiness may depend on them. The console of the second release responds.
+// askFitness requests the results of their checks from the members that send no report, if this
+// node's readiness may depend on them. The console of release 0.1.0 responds.
 func (r *reporter) askFitness(ctx context.Context) {
 	r.roster.mu.Lock()
 	defer r.roster.mu.Unlock()
 	if r.roster.self.Serving.Recent == "" {
 		return
 	}
+
 	for id, m := range r.roster.table.All() {
 		if !m.InView || m.Info == nil || m.Info.Serving != nil {
 			continue

@@ -16,7 +16,7 @@ import (
 // Node.Alive returns. The view is said to settle when it is first published, after start-up.
 //
 // Evidence that can change a member's state goes through update. Urgent consequences follow under
-// the lock, through onChange. The worker in worker.go handles the others later.
+// the lock, through onChange. The worker in run_worker.go handles the others later.
 //
 // Other components may lock mu themselves, to read several fields together or to record evidence
 // that the next update evaluates.
@@ -54,7 +54,7 @@ type roster struct {
 	changed     map[string]struct{} // the members that have changed since the worker's last pass
 	selfChanged bool                // self has changed since the worker's last pass
 
-	paused        bool // this process was paused, and has not recovered; see pause.go
+	paused        bool // this process was paused, and has not recovered; see pause_detector.go
 	starvation    starvation
 	unloggedPause time.Duration // the length of a pause that has not been logged yet
 }
@@ -123,10 +123,12 @@ func (r *roster) update(fn func(t *membership.Table, now time.Time)) {
 	if fn != nil {
 		fn(r.table, now)
 	}
+
 	returns := r.table.Returns()
 	changed := r.table.Refresh(now)
 	r.absences.Add(r.table.Returns() - returns)
 	r.crashes.Store(r.table.Crashes())
+
 	for _, id := range changed {
 		r.changed[id] = struct{}{}
 		if id != r.id {
@@ -138,6 +140,7 @@ func (r *roster) update(fn func(t *membership.Table, now time.Time)) {
 		r.publishLocked()
 	}
 	r.mu.Unlock()
+
 	if len(changed) > 0 {
 		r.workNow.wake()
 		r.watchers.notify()
@@ -152,6 +155,7 @@ func (r *roster) publishLocked() {
 		return
 	default:
 	}
+
 	if v := r.table.Alive(); v != nil {
 		r.view.Store(&v)
 		r.peakSize = max(r.peakSize, len(v))
@@ -166,6 +170,7 @@ func (r *roster) settle() {
 	r.beforePublish(time.Now())
 	r.publishLocked()
 	r.mu.Unlock()
+
 	if !already {
 		close(r.settled)
 		r.watchers.notify()
@@ -240,6 +245,7 @@ func (r *roster) setAddr(adv advertised) {
 func (r *roster) raiseID(highest string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	id := idAbove(r.id, highest)
 	r.self = r.self.Clone()
 	r.id = id
@@ -258,6 +264,7 @@ func (r *roster) startDraining() {
 		r.changeSelfLocked(func(in *membership.Info) { in.Draining = true })
 	}
 	r.mu.Unlock()
+
 	if !already {
 		r.log.Info("node drains")
 		r.update(nil)
@@ -276,6 +283,7 @@ type changes struct {
 func (r *roster) takeChanges() changes {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	c := changes{self: r.selfChanged, returns: r.table.Returns()}
 	now := time.Now()
 	for id := range r.changed {
@@ -284,6 +292,7 @@ func (r *roster) takeChanges() changes {
 			c.entries = append(c.entries, e)
 		}
 	}
+
 	r.changed = map[string]struct{}{}
 	r.selfChanged = false
 	return c

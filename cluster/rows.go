@@ -63,10 +63,12 @@ func (r *registry) rowReasonsLocked(now time.Time) (reasons []Reason) {
 	return reasons
 }
 
+// describeOutsider returns the finding about one such process, with the likeliest remedy.
 func (r *registry) describeOutsider(o control.Outsider) Reason {
 	addr := o.Addr
 	out := Reason{Code: CodeUnreachable, Level: Red}
 	out.Text = "the process at " + addr + " is in the discovery table and "
+
 	switch f := o.Failure; {
 	case f.Result == control.Unlisted:
 		out.Text += "refuses this node: " + f.Err.Error()
@@ -89,6 +91,7 @@ func (r *registry) describeOutsider(o control.Outsider) Reason {
 		if o.Pongs {
 			ports = "TCP port " + portOf(addr) + " does not answer, UDP does"
 		}
+
 		out.Text += fmt.Sprintf("%s, and this node cannot reach it since %s: %s (%v)",
 			state, f.Since.Format(time.TimeOnly), ports, f.Err)
 		out.Remedy = "open this port for TCP and UDP between the hosts, or give one of the two another ClusterName"
@@ -121,6 +124,7 @@ func isAuthFailure(err error) bool {
 	return errors.Is(err, seal.ErrKey) || errors.Is(err, seal.ErrCluster) || errors.Is(err, seal.ErrCertificate)
 }
 
+// keyRemedy returns the remedy for a process that rejects this node's key or cluster name.
 func (r *registry) keyRemedy() string {
 	if len(r.cfg.Keys) == 0 {
 		return "this node has no key: give it the Keys of the others, or another ClusterName"

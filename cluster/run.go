@@ -29,15 +29,18 @@ func (n *Node) Run(ctx context.Context) error {
 		n.finish()
 		return nil
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n.run.ctx = ctx
 	n.roster.pause.reset()
+
 	if n.cfg.Single {
 		err = n.runSingle(ctx)
 	} else {
 		err = n.runCluster(ctx)
 	}
+
 	cancel()
 	n.finish()
 	return err
@@ -48,9 +51,11 @@ func (n *Node) finish() {
 	n.messenger.fastPath.Store(nil)
 	n.messenger.inbox.Close()
 	close(n.run.ended)
+
 	n.roster.mu.Lock()
 	n.roster.publishLocked()
 	n.roster.mu.Unlock()
+
 	n.messenger.calls.fail("", ErrClosed)
 	n.run.wg.Wait()
 	n.run.life.Finish()
@@ -75,6 +80,7 @@ func (n *Node) runSingle(ctx context.Context) error {
 // Links and relay requests wait until the ID is final and the links exist.
 func (n *Node) runCluster(ctx context.Context) error {
 	start := time.Now()
+
 	var tc transport.Config
 	linksReady := make(chan struct{})
 	tc.OnLink = func(c net.Conn, via string) {
@@ -87,6 +93,7 @@ func (n *Node) runCluster(ctx context.Context) error {
 			c.Close()
 		}
 	}
+
 	tc.OnQuery = func(c net.Conn) { serveJoinQuery(c, n.joiner.answerJoinQuery) }
 	tc.OnRelay = func(c net.Conn) {
 		select {
@@ -96,13 +103,16 @@ func (n *Node) runCluster(ctx context.Context) error {
 			c.Close()
 		}
 	}
+
 	// The detector is created below, before datagrams are served.
 	tc.OnPong = func(from string) { n.detector.handlePong(from) }
+
 	w, adv, err := n.openTransport(ctx, tc)
 	if err != nil {
 		return err
 	}
 	defer w.Close()
+
 	n.transport = w
 	n.joiner.transport = w
 	n.roster.setAddr(adv)
@@ -117,16 +127,20 @@ func (n *Node) runCluster(ctx context.Context) error {
 	if err := n.initLinks(); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
+
 	n.messenger.inbox.Start(ctx, n.run.spawn)
 	n.run.spawn(func() { _ = n.mesh.Run(ctx) }) // fails only when called twice
 	n.run.spawn(w.ServeDatagrams)
 	close(linksReady)
+
 	if err := n.startGossip(w); err != nil {
 		return err
 	}
 	defer n.gossip.list.Shutdown()
+
 	n.messenger.fastPath.Store(n.mesh)
 	close(n.run.running)
+
 	attrs := []any{"id", n.ID(), "cluster", n.cfg.ClusterName}
 	if addr := publicAddr(adv.String()); addr != "" {
 		attrs = append(attrs, "addr", addr, "from", adv.From)
@@ -150,15 +164,18 @@ func (n *Node) runCluster(ctx context.Context) error {
 		request:  n.Request,
 	}
 	n.reporter.table, _ = n.cfg.Discovery.(serving.Table)
+
 	n.run.spawn(func() { n.workLoop(ctx) })
 	n.run.spawn(func() { n.hooks.run(ctx, n.cfg.Hooks.MemberChanged) })
 	n.run.spawn(func() { n.tickLoop(ctx) })
 	n.run.spawn(func() { n.registry.keepRegistered(ctx, adv) })
+
 	n.joiner.detector = n.detector
 	n.joiner.gossip = n.gossip
 	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
 	d.first.due = start.Add(n.roster.timings.settle)
 	n.run.spawn(func() { d.loop(ctx) })
+
 	if n.sql != nil {
 		n.run.spawn(func() { recovery{n.detector, &n.registry}.run(ctx) })
 	}
@@ -183,17 +200,20 @@ func (n *Node) tickLoop(ctx context.Context) {
 	defer t.Stop()
 	lastSweep := n.roster.pause.clock()
 	lastTick := time.Now()
+
 	for i := 0; ; i++ {
 		select {
 		case <-ctx.Done():
 			return
 		case <-t.C:
 		}
+
 		lastSweep = n.flags.sweep(lastSweep)
 		n.roster.tickPause()
 		if n.cfg.Single {
 			n.roster.leavePaused(n.roster.pauseCount())
 		}
+
 		now := time.Now()
 		if !n.cfg.Single {
 			n.detector.tick(now.Sub(lastTick))
@@ -205,6 +225,7 @@ func (n *Node) tickLoop(ctx context.Context) {
 		}
 		lastTick = now
 		n.roster.update(nil)
+
 		if i%5 == 0 {
 			for _, topic := range n.messenger.inbox.Sweep(time.Now()) {
 				n.log.Warn("messages were dropped because nothing handles their topic; call Handle before or soon after Run", "topic", topic)
@@ -221,6 +242,7 @@ func (n *Node) Drain(ctx context.Context) error {
 		return nil
 	default:
 	}
+
 	n.roster.startDraining()
 	if n.cfg.Single || !n.run.isRunning() {
 		return nil
@@ -241,12 +263,14 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		flushCtx, cancel = context.WithDeadline(ctx, deadline.Add(-reserve))
 		defer cancel()
 	}
+
 	if err := n.Drain(flushCtx); err != nil {
 		n.log.Debug("not all peers know that this node drains", "err", err)
 	}
 	if !n.cfg.Single && n.run.isRunning() {
 		n.flush(flushCtx)
 	}
+
 	defer n.watchers.notify() // Run may never have been called
 	if err := n.run.life.Stop(ctx); err != nil {
 		return fmt.Errorf("cluster: shutdown: %w", err)
@@ -277,11 +301,13 @@ func (n *Node) leave(ctx context.Context) {
 	n.roster.mu.Lock()
 	n.roster.changeSelfLocked(func(in *membership.Info) { in.Left = true })
 	n.roster.mu.Unlock()
+
 	announceCtx, cancel := context.WithTimeout(ctx, n.roster.timings.leave)
 	if err := n.announcer.announceAndWait(announceCtx); err != nil {
 		n.log.Debug("not all peers know that this node leaves", "err", err)
 	}
 	cancel()
+
 	if n.sql.state().Err != nil { // the database is probably that of discovery too
 		ctx, cancel = context.WithTimeout(ctx, n.roster.timings.dial)
 		defer cancel()
@@ -289,6 +315,7 @@ func (n *Node) leave(ctx context.Context) {
 	if err := n.registry.deregister(ctx, n.ID()); err != nil {
 		n.log.Warn("the row of this process stays in discovery until it is stale", "err", err)
 	}
+
 	if err := n.gossip.list.Leave(n.roster.timings.gossipInterval); err != nil {
 		n.log.Debug("gossip may see this node fail", "err", err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/nines-go/nines/internal/wake"
 )
 
-// runState tells the components of a Node how far Run has come, and tracks Run's goroutines. A Node
+// runState shows the components of a Node how far Run has come, and tracks Run's goroutines. A Node
 // passes through these phases once, in order, and skips ahead if it is stopped early:
 //
 //	new       New has returned. Handlers, tags and flags can be set, and senders wait.
@@ -52,7 +52,7 @@ func (s *runState) hasEnded() bool {
 // spawn runs fn as one of Run's goroutines.
 func (s *runState) spawn(fn func()) { s.wg.Go(fn) }
 
-// wakeup asks one goroutine to run again. Requests that arrive while it is busy are merged.
+// wakeup makes one goroutine run again. Requests that arrive while it is busy are merged.
 type wakeup chan struct{}
 
 func newWakeup() wakeup { return make(wakeup, 1) }

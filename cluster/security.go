@@ -18,12 +18,14 @@ func (n *Node) secureTransport(ctx context.Context, tc *transport.Config) error 
 	case n.cfg.InsecureAcceptPlaintext:
 		tc.Plaintext = seal.AcceptPlaintext
 	}
+
 	if t := n.cfg.TLS; t != nil {
 		id, err := n.tlsIdentity()
 		if err != nil {
 			return fmt.Errorf("cluster: %w", err)
 		}
 		tc.Identity = id
+
 		watch := &certificateWatch{id: id, log: n.log, peers: n.directPeers, handshake: n.handshake}
 		n.run.spawn(func() { watch.run(ctx, n.run.running) })
 		n.judgeSelf(watch.reasons)
@@ -31,6 +33,7 @@ func (n *Node) secureTransport(ctx context.Context, tc *transport.Config) error 
 			n.run.spawn(func() { n.reverifyLinks(ctx) })
 		}
 	}
+
 	logWeakKeys(n.log, n.keyring)
 	for _, r := range n.cfg.rolloutReasons() {
 		n.log.Warn("this node accepts unprotected peers", "reason", r.Text, "remedy", r.Remedy)
@@ -76,6 +79,7 @@ func (c *Config) rolloutReasons() (reasons []Reason) {
 	add := func(code, text, remedy string) {
 		reasons = append(reasons, Reason{Code: code, Level: Amber, Text: text, Remedy: remedy})
 	}
+
 	switch {
 	case c.InsecureSendPlaintext:
 		add(CodeKeyless, "this node sends and accepts plaintext: anyone who reaches its port can join",
@@ -84,6 +88,7 @@ func (c *Config) rolloutReasons() (reasons []Reason) {
 		add(CodeKeyless, "this node accepts plaintext: anyone who reaches its port can join",
 			"when no node sends plaintext, clear InsecureAcceptPlaintext")
 	}
+
 	if c.TLS != nil && c.TLS.Optional {
 		add(CodeCertificate, "this node accepts peers without a certificate: a key alone is enough to join",
 			"when all nodes have TLS, clear TLS.Optional")

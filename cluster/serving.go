@@ -2,6 +2,7 @@ package cluster
 
 import "github.com/nines-go/nines/internal/serving"
 
+// init lets other packages reach the arbiter of a Node without importing this one.
 func init() {
 	serving.Of = func(node any) serving.Arbiter {
 		if n, ok := node.(*Node); ok && n != nil {

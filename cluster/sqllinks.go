@@ -80,9 +80,11 @@ func (l *SQLLinks) validate(discovery Discovery, bad func(string, ...any)) {
 			bad("SQLLinks.Listener needs PostgreSQL, but the database is %s; leave it out", d)
 		}
 	}
+
 	if l.Listener != nil && nilcheck.IsNil(l.Listener) {
 		bad("SQLLinks.Listener is a nil %T; get one from pqlisten.New, or leave it out", l.Listener)
 	}
+
 	if n := l.MaxBytesPerSecond; n != 0 && n < minLinkBudget {
 		bad("SQLLinks.MaxBytesPerSecond %d is too small; use at least %d, or 0 for the default of 8 MiB", n, minLinkBudget)
 	}
@@ -92,6 +94,7 @@ func (l *SQLLinks) validate(discovery Discovery, bad func(string, ...any)) {
 	if d := l.UnreadyAfter; d != 0 && d < stallReportDelay {
 		bad("SQLLinks.UnreadyAfter %v is too short; use at least %v, or 0 to stay ready", d, stallReportDelay)
 	}
+
 	switch discovery.(type) {
 	case *staticList, *dnsDiscovery:
 		if l.Only {

@@ -19,8 +19,9 @@ type starvation struct {
 
 func noCPUDelay() time.Duration { return 0 }
 
-// keptComputing reports whether a process has used too much CPU time in a pause to have been stopped.
-// Its delay misses a goroutine that waits for the garbage collector, or behind just one other.
+// keptComputing reports whether a process has used too much CPU time in a pause to have been
+// stopped. The measured CPU delay is not enough for that: it misses a goroutine that waits for the
+// garbage collector, or behind just one other.
 func keptComputing(pause, used time.Duration, procs int) bool {
 	beforeAStop := time.Duration(procs) * pauseTick
 	return used > beforeAStop && used >= pause/8
@@ -31,7 +32,8 @@ func (r *roster) frozenLocked(delay time.Duration) bool {
 	return r.paused && !r.pause.worked.Load() && !cpulag.Explains(delay, r.starvation.pause)
 }
 
-// longestWaitLocked returns the delay to report.
+// longestWaitLocked returns the delay to report: the given one, or the length of the current pause
+// if that is longer and the process kept computing in it.
 func (r *roster) longestWaitLocked(delay time.Duration) time.Duration {
 	if r.paused && r.pause.worked.Load() {
 		return max(delay, r.starvation.pause)
@@ -39,6 +41,7 @@ func (r *roster) longestWaitLocked(delay time.Duration) time.Duration {
 	return delay
 }
 
+// starvedLocked reports whether the process lacks CPU time, given its current CPU delay.
 func (r *roster) starvedLocked(delay time.Duration) bool {
 	pausedByWork := r.paused && !r.frozenLocked(delay)
 	return pausedByWork || delay >= cpulag.Starved
@@ -85,6 +88,7 @@ func (a *arbiter) concedesLocked() bool {
 	return starved && last.Split() && a.soleWebNode && !a.cutOff
 }
 
+// isOtherWebNodeLocked reports whether id is another member that is not known to be a worker.
 func (a *arbiter) isOtherWebNodeLocked(id string) bool {
 	in := a.roster.table.Get(id).Info
 	isWorker := in != nil && in.Serving != nil && in.Serving.Worker

@@ -74,6 +74,7 @@ func (n *Node) Stats() Stats {
 		}
 	}
 	n.roster.mu.Unlock()
+
 	s.CPUDelay = n.roster.pause.cpuDelay()
 	in := n.messenger.inbox.Stats()
 	s.Handled = in.Handled
@@ -83,17 +84,20 @@ func (n *Node) Stats() Stats {
 	if n.cfg.Single || !n.run.isRunning() {
 		return s
 	}
+
 	// Run sets these components before it closes run.running, so they need no lock.
 	w := n.transport.Stats()
 	s.Refused = w.Refused
 	s.TurnedAway = w.TurnedAway
 	s.Forged = w.Forged
 	s.CertificateExpiry = w.CertificateExpiry
+
 	table := n.sql.state()
 	s.SQLStatements = table.Statements
 	s.SQLErrors = table.Errors
 	s.SQLBytes = table.WrittenBytes
 	s.HealthScore = n.gossip.healthScore()
+
 	for id, p := range n.mesh.Stats().Peers {
 		s.Peers = append(s.Peers, PeerStats{
 			ID:            id,
@@ -108,6 +112,7 @@ func (n *Node) Stats() Stats {
 		if p.Up {
 			s.Links++
 		}
+
 		s.SentBytes += p.SentBytes
 		s.ReceivedBytes += p.RecvBytes
 		s.RepeatedBytes += p.RepeatedBytes
@@ -117,6 +122,7 @@ func (n *Node) Stats() Stats {
 			s.Reconnections += p.Connections - 1
 		}
 	}
+
 	slices.SortFunc(s.Peers, func(a, b PeerStats) int { return strings.Compare(a.ID, b.ID) })
 	return s
 }

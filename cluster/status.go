@@ -62,7 +62,7 @@ type Member struct {
 	// has been measured.
 	ClockOffset time.Duration
 	Linked      bool // its link to this node is up
-	// the ID of the member that relays that link; empty if direct
+	// Relay is the ID of the member that relays that link. It is empty if the link is direct.
 	Relay    string
 	Database bool // its link is up and goes through the table of SQLLinks
 	Draining bool
@@ -173,6 +173,7 @@ func compareVersions(own, other string) (Level, string) {
 	if own == other {
 		return Green, ""
 	}
+
 	a, okA := majorMinor(own)
 	b, okB := majorMinor(other)
 	switch {
@@ -186,11 +187,13 @@ func compareVersions(own, other string) (Level, string) {
 	return Red, fmt.Sprintf("runs version %s, more than one minor version from this node's %s", other, own)
 }
 
+// majorMinor parses the first two numbers of a version such as "v10.4.2".
 func majorMinor(v string) (mm [2]int, ok bool) {
 	parts := strings.SplitN(strings.TrimPrefix(v, "v"), ".", 3)
 	if len(parts) < 2 {
 		return mm, false
 	}
+
 	for i := range 2 {
 		n, err := strconv.Atoi(strings.TrimLeft(parts[i], " "))
 		if err != nil {
@@ -210,6 +213,7 @@ func memberReasons(t *membership.Table, e membership.Member, now time.Time) (rea
 	add := func(level Level, code, text, remedy string) {
 		reasons = append(reasons, Reason{Code: code, Text: name + " " + text, Remedy: remedy, Level: level})
 	}
+
 	switch e.State {
 	case FateDead, FateFailed:
 		add(Red, CodeDown, "is down since "+formatTime(e.Since, now)+causeSuffix(e), "start it again, or wait for it to come back; nothing is to be done on this node")
@@ -219,6 +223,7 @@ func memberReasons(t *membership.Table, e membership.Member, now time.Time) (rea
 	case FateSuspect:
 		add(Amber, CodeSuspect, "has been silent for "+now.Sub(cmp.Or(e.LinkChanged, e.First)).Round(100*time.Millisecond).String(), "wait a few seconds until it is back or marked as failed")
 	}
+
 	if e.Relay != "" {
 		via := e.Relay
 		if r := t.Get(via); r.Info != nil && r.Info.Name != "" {
@@ -232,6 +237,7 @@ func memberReasons(t *membership.Table, e membership.Member, now time.Time) (rea
 		}
 		add(Amber, CodeNoLink, "has no connection to this node", remedy)
 	}
+
 	if e.Info == nil {
 		return reasons
 	}
@@ -244,6 +250,7 @@ func memberReasons(t *membership.Table, e membership.Member, now time.Time) (rea
 		}
 		add(level, CodeVersion, text, remedy)
 	}
+
 	if own.Schema != e.Info.Schema {
 		add(Red, CodeSchema, fmt.Sprintf("has schema version %d, this node %d", e.Info.Schema, own.Schema), "finish the upgrade, so that all nodes know the same schema")
 	}
@@ -285,12 +292,14 @@ func exportMember(t *membership.Table, e membership.Member, now time.Time) Membe
 		Relay:       e.Relay,
 		Database:    e.Linked && e.Database,
 	}
+
 	if e.ID == t.Self().ID {
 		m.Linked = true
 	}
 	if m.Linked { // a link that is silent for a second goes down
 		m.LastSeen = now
 	}
+
 	if in := e.Info; in != nil {
 		m.Name = in.Name
 		m.Version = in.Version

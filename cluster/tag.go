@@ -55,6 +55,7 @@ func checkTag(key, value string) error {
 	return nil
 }
 
+// setTag implements Node.SetTag for a valid tag.
 func (r *roster) setTag(key, value string) error {
 	r.mu.Lock()
 	if _, ok := r.self.Tags[key]; !ok && value != "" {
@@ -62,6 +63,9 @@ func (r *roster) setTag(key, value string) error {
 		if _, ok := r.self.Tags[TagPaused]; ok {
 			count--
 		}
+
+		// Some of the library's own tags give up their place if there is no room: first
+		// serving.FilesTag, and then those of proxies. FilesTag itself takes the place of none.
 		if count >= maxTags && r.self.Tags[serving.FilesTag] != "" {
 			r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, serving.FilesTag) })
 			count--
@@ -72,15 +76,18 @@ func (r *roster) setTag(key, value string) error {
 				count--
 			}
 		}
+
 		if count >= maxTags {
 			r.mu.Unlock()
 			return fmt.Errorf("cluster: tag %q would be the %dth; remove one with SetTag(key, \"\")", key, maxTags+1)
 		}
 	}
+
 	if r.self.Tags[key] == value {
 		r.mu.Unlock()
 		return nil
 	}
+
 	r.changeSelfLocked(func(in *membership.Info) { setOrDelete(in.Tags, key, value) })
 	r.mu.Unlock()
 	r.watchers.notify()

@@ -14,8 +14,9 @@ import (
 func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 	d.roster.mu.Lock()
 	defer d.roster.mu.Unlock()
+
 	includeMembers := d.roster.paused || !d.roster.table.Settled()
-	covered := map[string]bool{d.roster.addr: true}
+	covered := map[string]bool{d.roster.addr: true} // the addresses that need no attempt
 	candidates := d.cfg.seedTargets(entries)
 	for _, e := range d.roster.table.All() {
 		if e.InView && e.InGossip && e.Linked && e.Addr != "" && !includeMembers {
@@ -28,9 +29,11 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 			urgent = true
 		}
 	}
+
 	for _, addr := range d.roster.table.Lost() {
 		candidates = append(candidates, target{key: addr, addr: addr})
 	}
+
 	peers := maps.Clone(covered)
 	delete(peers, d.roster.addr)
 	seen := map[string]bool{}
@@ -44,6 +47,7 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 		if c.addr == "" && d.joiner.dns.resolvesTo(c.entry.Hostname, covered, portOf(c.key)) {
 			continue
 		}
+
 		if c.entry != nil && c.entry.ID != "" {
 			if c.entry.ID == d.roster.id {
 				continue
@@ -52,9 +56,11 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 				continue
 			}
 		}
+
 		seen[c.key] = true
 		targets = append(targets, c)
 	}
+
 	slices.SortFunc(targets, func(a, b target) int { return cmp.Compare(a.key, b.key) })
 	return targets, urgent
 }
@@ -70,6 +76,7 @@ func (c *Config) seedTargets(entries []Entry) (targets []target) {
 		}
 		targets = append(targets, t)
 	}
+
 	defaultPort := c.defaultPort()
 	_, bound, _ := splitAddr(c.BindAddr)
 	for _, e := range entries {

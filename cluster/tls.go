@@ -78,6 +78,7 @@ func (n *Node) tlsIdentity() (*seal.Identity, error) {
 	t := n.cfg.TLS
 	id := &seal.Identity{Name: n.cfg.NodeName, Certificate: t.Certificate, Verify: t.VerifyPeer, Names: t.Names, Optional: t.Optional}
 	id.Roots = func() *x509.CertPool { return t.Roots }
+
 	if t.GetRoots != nil {
 		var err error
 		id.Roots, err = keepLastGood(n.log, func() (*x509.CertPool, error) {
@@ -91,6 +92,7 @@ func (n *Node) tlsIdentity() (*seal.Identity, error) {
 			return id, fmt.Errorf("TLS.GetRoots: %w", err)
 		}
 	}
+
 	if err := id.Check(); err != nil {
 		return id, fmt.Errorf("peers would refuse TLS.Certificate: %w; use a certificate issued by Roots for NodeName %q, or for one of Names", err, n.cfg.NodeName)
 	}

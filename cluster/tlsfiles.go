@@ -33,6 +33,7 @@ func LoadTLS(files TLSFiles) (*TLS, error) {
 	if err := errors.Join(certErr, rootsErr); err != nil {
 		return nil, fmt.Errorf("cluster: %w", err)
 	}
+
 	return &TLS{
 		Certificate: func() (*tls.Certificate, error) { return cert(), nil },
 		GetRoots:    func() (*x509.CertPool, error) { return roots(), nil },
@@ -54,6 +55,7 @@ func (f TLSFiles) roots() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("CA file: %w", err)
 	}
+
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("CA file %q contains no PEM certificate", f.CAFile)
@@ -68,6 +70,7 @@ func readPEM(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	damaged := bytes.Count(text, []byte("-----BEGIN"))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		damaged--
@@ -85,6 +88,7 @@ func keepLastGood[T any](log *slog.Logger, load func() (*T, error)) (func() *T, 
 	if err != nil {
 		return nil, err
 	}
+
 	var last atomic.Pointer[T]
 	var failing atomic.Bool
 	last.Store(first)
@@ -95,6 +99,7 @@ func keepLastGood[T any](log *slog.Logger, load func() (*T, error)) (func() *T, 
 			last.Store(v)
 			return v
 		}
+
 		if !logged {
 			log.Warn("cannot reload certificates; the previous ones stay in use", "err", err)
 		}

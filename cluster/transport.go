@@ -20,6 +20,7 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 	} else if ln, pc, adv, err = openPort(ctx, &n.cfg); err != nil {
 		return nil, adv, err
 	}
+
 	if n.sql != nil {
 		ln, pc = n.sql.open(n.cfg.ClusterName, adv, n.log, ln, pc)
 		n.Judge(n.sql.reasons)
@@ -30,9 +31,11 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 			pc.Close()
 		}
 	}()
+
 	if err := n.secureTransport(ctx, &tc); err != nil {
 		return nil, adv, err
 	}
+
 	tc.Cluster = n.cfg.ClusterName
 	tc.Keyring = n.keyring
 	tc.Network = n.cfg.Network
@@ -55,10 +58,12 @@ func openPort(ctx context.Context, cfg *Config) (ln net.Listener, pc net.PacketC
 		field = "GossipPort"
 		value = strconv.Itoa(port)
 	}
+
 	if ln, pc, err = transport.Listen(ctx, cfg.Network, host, port); err != nil {
 		const remedy = "name an address of this host and a port that no other process or Node uses, or port 0 for a free one"
 		return nil, nil, adv, &listenError{field, value, remedy, err}
 	}
+
 	if adv, err = chooseAddress(ctx, cfg, ln.Addr().(*net.TCPAddr)); err != nil {
 		ln.Close()
 		pc.Close()

@@ -15,11 +15,13 @@ func (c *Config) validateAddresses(bad func(string, ...any)) {
 	if c.ServicePort < 0 || c.ServicePort > 65535 {
 		bad("ServicePort %d is out of range; use 1 to 65535, or 0 for none", c.ServicePort)
 	}
+
 	if _, port, err := splitAddr(c.BindAddr); err != nil {
 		bad("BindAddr %q: %v; use \"host\" or \"host:port\"", c.BindAddr, err)
 	} else if port > 0 && c.GossipPort > 0 && port != c.GossipPort {
 		bad("BindAddr %q and GossipPort %d name two ports; clear one of them", c.BindAddr, c.GossipPort)
 	}
+
 	if c.AdvertiseAddr != "" {
 		host, port, err := splitAddr(c.AdvertiseAddr)
 		switch {
@@ -33,11 +35,13 @@ func (c *Config) validateAddresses(bad func(string, ...any)) {
 			bad("AdvertiseAddr %q is not the address of a single host; name the one that peers reach", c.AdvertiseAddr)
 		}
 	}
+
 	for i, cidr := range c.AdvertiseCIDRs {
 		if _, _, err := net.ParseCIDR(cidr); err != nil {
 			bad("AdvertiseCIDRs[%d] %q is not a network; use CIDR notation, such as 10.0.0.0/8", i, cidr)
 		}
 	}
+
 	if h := c.OverrideHostname; h != "" {
 		_, port, err := splitAddr(h)
 		switch {

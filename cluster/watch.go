@@ -26,6 +26,7 @@ func (ws *watchers) add(c chan<- struct{}) (stop func()) {
 	ws.mu.Lock()
 	ws.all[w] = struct{}{}
 	ws.mu.Unlock()
+
 	return func() {
 		ws.mu.Lock()
 		delete(ws.all, w)

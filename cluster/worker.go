@@ -12,6 +12,7 @@ import (
 func (n *Node) workLoop(ctx context.Context) {
 	ping := time.NewTicker(pingInterval)
 	defer ping.Stop()
+
 	var returns uint64
 	for {
 		select {
@@ -22,18 +23,21 @@ func (n *Node) workLoop(ctx context.Context) {
 			continue
 		case <-n.roster.workNow:
 		}
+
 		n.events.prune(&n.roster)
 		c := n.roster.takeChanges()
 		if c.returns != returns {
 			returns = c.returns
 			n.detector.redialAll()
 		}
+
 		// A failure or leave is announced only once. Each announcement marks its sender as changed
 		// at the receiver, so two nodes that consider each other failed would otherwise respond
 		// without end.
 		if c.self || n.events.anyNewDeparture(c.entries) {
 			n.announcer.announce()
 		}
+
 		for i, e := range c.entries {
 			if e.ID != n.ID() {
 				n.cleanUp(ctx, e)
@@ -52,6 +56,7 @@ func (n *Node) cleanUp(ctx context.Context, e membership.Member) {
 	if e.Left {
 		n.mesh.Forget(e.ID)
 	}
+
 	// If the process is running after all, it registers again.
 	if (e.Left || e.Dead || e.Forgotten) && !e.OnlyReported() && n.roster.isOldest() {
 		n.run.spawn(func() {

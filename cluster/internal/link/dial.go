@@ -91,7 +91,8 @@ func (p *peer) dialLoop() {
 	for {
 		// Take what this round needs from the shared state.
 		p.mu.Lock()
-		needDial := !p.finished.Load() && !p.up && p.handshake == nil && (p.wanted || p.probesLeft > 0)
+		mayDial := !p.finished.Load() && !p.up && p.handshake == nil
+		needDial := mayDial && (p.wanted || p.probesLeft > 0)
 		if p.dialNow {
 			p.dialNow = false
 			refused = 0
@@ -100,8 +101,9 @@ func (p *peer) dialLoop() {
 			relay.next = time.Time{}
 		}
 		shortLivedConns := p.shortLivedConns
-		mustProbe := !p.wanted ||
-			(p.connLost && p.lastVia == "" && !p.deathReported && !timedOut && failures < deathProbes)
+		lostDirectConn := p.connLost && p.lastVia == ""
+		probesRemain := !p.deathReported && !timedOut && failures < deathProbes
+		mustProbe := !p.wanted || (lostDirectConn && probesRemain)
 		upgradeDue := p.upgradeTimerLocked()
 		late := p.takeLateLocked() && p.up && p.wanted
 		p.mu.Unlock()
@@ -185,8 +187,9 @@ func (p *peer) dialLoop() {
 		// handshakes at once. Neither should a process that has just started, and has closed the
 		// connection because all members dial it together.
 		mayBeStarting := p.stats.connections == 0 && !timedOut
-		tryRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow &&
-			((refused == 0 && !mayBeStarting) || failures > deathRefusals)
+		canRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow
+		needsRelay := (refused == 0 && !mayBeStarting) || failures > deathRefusals
+		tryRelay := canRelay && needsRelay
 		raceNext := races && route == direct && p.wanted // the probes do not delay the first race
 		p.mu.Unlock()
 
@@ -218,7 +221,8 @@ func (p *peer) races() bool { return p.m.cfg.Races != nil && p.m.cfg.Races(p.id)
 // upgradeTimerLocked returns a channel that fires when a direct dial should try to replace the
 // relayed connection. It returns nil if no upgrade is needed.
 func (p *peer) upgradeTimerLocked() <-chan time.Time {
-	if p.conn == nil || p.conn.via == "" || !p.up || !p.wanted || p.handshake != nil {
+	isRelayed := p.conn != nil && p.conn.via != "" && p.up
+	if !isRelayed || !p.wanted || p.handshake != nil {
 		return nil
 	}
 	return time.After(time.Until(p.upgradeAt))

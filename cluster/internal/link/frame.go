@@ -187,8 +187,10 @@ func parseHello(p []byte, self string) (h hello, err error) {
 		return h, errFormat
 	}
 
-	h.min, h.max = binary.BigEndian.Uint16(p), binary.BigEndian.Uint16(p[2:])
-	h.features, h.number = binary.BigEndian.Uint64(p[4:]), binary.BigEndian.Uint64(p[12:])
+	h.min = binary.BigEndian.Uint16(p)
+	h.max = binary.BigEndian.Uint16(p[2:])
+	h.features = binary.BigEndian.Uint64(p[4:])
+	h.number = binary.BigEndian.Uint64(p[12:])
 	dialer := p[20]
 	h.last.number = binary.BigEndian.Uint64(p[21:])
 

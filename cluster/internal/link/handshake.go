@@ -335,7 +335,11 @@ func (p *peer) claimHandshake(a *attempt, h hello) (reason string) {
 	// connection, the peer recorded it before it could dial again, so any later HELLO names it as
 	// its last connection. If the peer dialed it, any later HELLO has a higher dial number.
 	if c := p.conn; c != nil && p.up {
-		if dialedHere := c.id.dialer == p.m.cfg.Self; (dialedHere && h.last != c.id) || (!dialedHere && h.number <= c.id.number) {
+		isOlder := h.number <= c.id.number
+		if c.id.dialer == p.m.cfg.Self {
+			isOlder = h.last != c.id
+		}
+		if isOlder {
 			p.mu.Unlock()
 			return "crossed"
 		}
@@ -485,7 +489,8 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	// on, and a peer without credit sends nothing that would trigger another ACK.
 	c.ackDue = true
 
-	p.conn, p.lastConn = c, c.id
+	p.conn = c
+	p.lastConn = c.id
 	p.lastVia = c.via
 	p.features = c.features
 

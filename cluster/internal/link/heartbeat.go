@@ -41,8 +41,11 @@ func (m *Mesh) runHeartbeats(ctx context.Context) {
 		for _, p := range *m.peers.Load() {
 			p.mu.Lock()
 			c := p.conn
-			wake := c != nil && (c.via != ViaDatabase || beat%beatsPerDatabaseBeat == 0) &&
-				c.beatLocked(beat%relaxedBeats == 0) && c.pingLocked()
+			isDue := c != nil && (c.via != ViaDatabase || beat%beatsPerDatabaseBeat == 0)
+			wake := false
+			if isDue && c.beatLocked(beat%relaxedBeats == 0) {
+				wake = c.pingLocked()
+			}
 			p.mu.Unlock()
 			c.signal(wake)
 		}

@@ -205,7 +205,9 @@ func (m *Mesh) getOrAddPeer(id string) *peer {
 	if p := m.peer(id); p != nil {
 		return p
 	}
-	if _, evicted := m.evicted[id]; evicted || m.closed || id == m.cfg.Self || len(id) == 0 || len(id) > maxID {
+	_, evicted := m.evicted[id]
+	invalid := id == m.cfg.Self || len(id) == 0 || len(id) > maxID
+	if evicted || m.closed || invalid {
 		return nil
 	}
 

@@ -176,7 +176,8 @@ func (o *outLane) appendFragment(f *unqueuedPayload) bool {
 func (o *outLane) gather(bufs [][]byte, pinned []*chunk, quantum int) ([][]byte, []*chunk) {
 	for quantum > 0 && o.sendChunk < len(o.chunks) {
 		c := o.chunks[o.sendChunk]
-		end, limit := len(c.buf), o.sendLimit()
+		end := len(c.buf)
+		limit := o.sendLimit()
 		if c.start+uint64(end) > limit {
 			end = c.endWithin(o.sendOffset, limit)
 		}
@@ -194,7 +195,7 @@ func (o *outLane) gather(bufs [][]byte, pinned []*chunk, quantum int) ([][]byte,
 		if end < len(c.buf) || o.sendChunk == len(o.chunks)-1 {
 			break
 		}
-		o.sendChunk = o.sendChunk + 1
+		o.sendChunk++
 		o.sendOffset = 0
 	}
 	return bufs, pinned

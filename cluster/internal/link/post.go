@@ -76,8 +76,11 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	o := &p.out[lane]
 
 	p.mu.Lock()
-	if (wait && p.mustPaceLocked(o)) || n > maxUnfragmented || p.postTopicDisabled.Load() ||
-		p.suspended || p.finished.Load() || o.busy || len(o.queue) > 0 || !p.hasRoomLocked(o, size) {
+	needsSlowPath := n > maxUnfragmented || p.postTopicDisabled.Load()
+	refusesPosts := p.suspended || p.finished.Load()
+	othersAreAhead := o.busy || len(o.queue) > 0
+	mustWait := (wait && p.mustPaceLocked(o)) || !p.hasRoomLocked(o, size)
+	if needsSlowPath || refusesPosts || othersAreAhead || mustWait {
 		p.mu.Unlock()
 		return false
 	}

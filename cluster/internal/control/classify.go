@@ -48,7 +48,9 @@ func (m *Machine) classify(now time.Time) []process {
 
 	slices.Sort(outside)
 	for _, id := range slices.Compact(outside) {
-		if p := m.members.Get(id); p.Down() || (!p.InView && !p.Left && !p.Linked) {
+		p := m.members.Get(id)
+		isUnlinkedOutsider := !p.InView && !p.Left && !p.Linked
+		if p.Down() || isUnlinkedOutsider {
 			all = append(all, c.outsider(id, p))
 		}
 	}
@@ -64,7 +66,8 @@ func (m *Machine) classify(now time.Time) []process {
 	m.assume(all)
 	for i, p := range all {
 		// Datagrams may pass in one direction only, so their sender may not know that this node runs.
-		all[i].also |= uncertain.when(!m.cfg.Table && (p.state == rival || (p.state == separated && !p.Passive)))
+		runsApart := p.state == rival || (p.state == separated && !p.Passive)
+		all[i].also |= uncertain.when(!m.cfg.Table && runsApart)
 	}
 
 	return append(all, process{state: c.unseen(alone)})
@@ -86,7 +89,8 @@ func (c *classifier) member(p membership.Member) process {
 	case c.isSeparated(p, r):
 		s = separated
 		if r.report != nil {
-			report, outdated = *r.report, r.outdated(c.now)
+			report = *r.report
+			outdated = r.outdated(c.now)
 		}
 	case p.State == membership.Suspect || p.Unresponsive() >= c.cfg.Query:
 		s = stalled
@@ -96,7 +100,9 @@ func (c *classifier) member(p membership.Member) process {
 		report = c.withOwnFaults(report)
 	}
 
-	also := unconfirmed.when(p.Excused) | needsReport.when(report.Apart != "") | unreported.when(!reported && !report.Unable)
+	also := unconfirmed.when(p.Excused) |
+		needsReport.when(report.Apart != "") |
+		unreported.when(!reported && !report.Unable)
 	return process{serving.Process{ID: p.ID, Report: report}, s, also}
 }
 
@@ -114,9 +120,13 @@ func (c *classifier) withOwnFaults(report serving.Report) serving.Report {
 // already given up on this node. The rule counts it before it is failed, so that the side which
 // yields does so by then.
 func (c *classifier) isSeparated(p membership.Member, r received) bool {
-	return c.reports.age(r, p, c.now) < reportValidity &&
-		(p.Unresponsive() >= c.members.Timeouts(&p).Link-yieldDelay-2*membership.Tick ||
-			(!p.Linked && r.report != nil && r.report.Apart.Contains(c.id())))
+	if c.reports.age(r, p, c.now) >= reportValidity {
+		return false
+	}
+
+	failsSoon := p.Unresponsive() >= c.members.Timeouts(&p).Link-yieldDelay-2*membership.Tick
+	hasGivenUp := !p.Linked && r.report != nil && r.report.Apart.Contains(c.id())
+	return failsSoon || hasGivenUp
 }
 
 // outsider classifies a process outside the view. p is the zero Member if it is known only from
@@ -140,7 +150,8 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 
 	if row != nil {
 		addr = cmp.Or(addr, row.Addr)
-		out.also = needsReport.when(row.running(c.now) || (row.onProbation(c.now) && c.now.Sub(row.first) >= joinTime))
+		suggestsSplit := row.onProbation(c.now) && c.now.Sub(row.first) >= joinTime
+		out.also = needsReport.when(row.running(c.now) || suggestsSplit)
 	}
 	usesTable := last != nil && c.cfg.Table
 
@@ -191,18 +202,23 @@ func (c *classifier) seemsToRun(p membership.Member, row *outsider) bool {
 		return false
 	}
 	o := c.assess(row, c.now)
-	return o.Running || (o.Possible && !(row.initial && c.served))
+	onlyDelaysStart := row.initial && c.served
+	return o.Running || (o.Possible && !onlyDelaysStart)
 }
 
 // neverMet classifies a process of which there is only a row, which does not advance.
 func (c *classifier) neverMet(p membership.Member, row *outsider) state {
-	result, own := c.rows.failures[row.Addr].Result, c.members.Self().Addr
+	result := c.rows.failures[row.Addr].Result
+	own := c.members.Self().Addr
+	mayPrecede := row.initial && row.onProbation(c.now) && !c.members.WasMember(row.ID) && !p.Dead
+	isNoPeer := row.Addr == own || result == Unlisted || result == WrongCluster
+	isSilentInTable := result == NoResponse && !row.connected &&
+		c.cfg.SQLLinks && hostaddr.IsPlaceholder(row.Addr)
+
 	switch {
-	case !row.initial || !row.onProbation(c.now) || c.members.WasMember(row.ID) || p.Dead,
-		row.Addr == own || result == Unlisted || result == WrongCluster:
+	case !mayPrecede || isNoPeer:
 		return ended
-	case result == NoResponse && !row.connected && c.cfg.SQLLinks && hostaddr.IsPlaceholder(row.Addr) &&
-		c.now.Sub(latest(row.first, c.outageEnd)) >= max(rowValidity(true), 2*c.cfg.Fail):
+	case isSilentInTable && c.now.Sub(latest(row.first, c.outageEnd)) >= max(rowValidity(true), 2*c.cfg.Fail):
 		return ended // A process without a port has no authority unless it reads the table of links.
 	case result == Refused && hostOf(row.Addr) == hostOf(own):
 		return restarted // The row can also belong to a process in another network namespace.
@@ -230,13 +246,13 @@ func (c *classifier) down(p membership.Member) state {
 	// A member with a slower profile takes longer, also to count a stall as a pause.
 	noticed = noticed.Add(max(0, time.Duration(p.Info.FailMillis)*time.Millisecond-c.cfg.Fail))
 
+	mayConsiderSelfDormant := c.cfg.Table && p.Info.Dormancy && !c.presence.known(c.reports.read)
 	switch {
 	case p.Forgotten || p.Info.Draining || c.replaced[p.ID]:
 		return ended
 	case c.cfg.Table && !c.reports.read.After(noticed), c.now.Before(noticed):
 		return lost
-	case c.cfg.Table && p.Info.Dormancy && !c.presence.known(c.reports.read) &&
-		(!p.Dead || noticed.After(c.presence.left)):
+	case mayConsiderSelfDormant && (!p.Dead || noticed.After(c.presence.left)):
 		return unaware
 	case p.Dead:
 		return ended

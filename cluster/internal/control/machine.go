@@ -106,7 +106,8 @@ func (m *Machine) Knows(id string) bool { return m.members.Get(id).ID != "" || m
 func (m *Machine) Prune(now time.Time) {
 	maps.DeleteFunc(m.reports.received, func(id string, r received) bool {
 		p := m.members.Get(id)
-		return (p.InView && p.Linked) || p.Left || (!m.Knows(id) && m.reports.age(r, p, now) >= serving.RowValidity)
+		isLinked := p.InView && p.Linked
+		return isLinked || p.Left || (!m.Knows(id) && m.reports.age(r, p, now) >= serving.RowValidity)
 	})
 
 	maps.DeleteFunc(m.reports.fitness, func(id string, _ serving.Report) bool { return !m.members.Get(id).InView })

@@ -153,8 +153,10 @@ func (m *Machine) EndExchange(x Exchange, now time.Time) {
 	for _, row := range x.Rows {
 		if r := rs.received[row.ID]; m.unlinked(row.ID) {
 			// The row is at most this old, however long the statement took.
-			r.report, r.written = cmp.Or(row.Report, r.report), x.Began.Add(-row.Age)
-			rs.received[row.ID], rs.quiet = r, latest(rs.quiet, now.Add(-row.Age))
+			r.report = cmp.Or(row.Report, r.report)
+			r.written = x.Began.Add(-row.Age)
+			rs.received[row.ID] = r
+			rs.quiet = latest(rs.quiet, now.Add(-row.Age))
 		}
 	}
 }

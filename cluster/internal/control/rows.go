@@ -89,7 +89,8 @@ func (m *Machine) List(entries []Entry, began, now time.Time) {
 
 	var newest time.Time // stands in for the clock of the database
 	for _, e := range entries {
-		r.listed[e.ID], r.anonymous = true, r.anonymous || e.Anonymous
+		r.listed[e.ID] = true
+		r.anonymous = r.anonymous || e.Anonymous
 		if e.Renewed.After(newest) {
 			newest = e.Renewed
 		}
@@ -122,7 +123,9 @@ func (m *Machine) List(entries []Entry, began, now time.Time) {
 			m.members.Renewed(e.ID, o.read, now)
 		}
 
-		o.Entry, o.read, o.recent = e, began, newest.Sub(e.Renewed) < membership.RenewalValidity
+		o.Entry = e
+		o.read = began
+		o.recent = newest.Sub(e.Renewed) < membership.RenewalValidity
 	}
 
 	maps.DeleteFunc(r.outsiders, func(id string, _ *outsider) bool { return !r.listed[id] })
@@ -149,7 +152,9 @@ func (m *Machine) Dialed(addr string, f DialFailure, now time.Time) {
 	}
 
 	last, failed := m.rows.failures[addr]
-	f.Since, f.initial = cmp.Or(last.Since, now), f.Result.Rejected() && (last.initial || (!failed && !m.started))
+	isFirstAtStart := !failed && !m.started
+	f.Since = cmp.Or(last.Since, now)
+	f.initial = f.Result.Rejected() && (last.initial || isFirstAtStart)
 	m.rows.failures[addr] = f
 }
 
@@ -218,7 +223,8 @@ func (m *Machine) assess(o *outsider, now time.Time) Outsider {
 
 	// A refusal is what a restart after a crash looks like, so it does not delay readiness. Neither
 	// does the silence of a process without a port, because no firewall lies between it and this node.
-	crashed := f.Result == Refused || (m.cfg.SQLLinks && hostaddr.IsPlaceholder(o.Addr) && !f.Result.Rejected())
+	isSilentWithoutPort := m.cfg.SQLLinks && hostaddr.IsPlaceholder(o.Addr) && !f.Result.Rejected()
+	crashed := f.Result == Refused || isSilentWithoutPort
 
 	return Outsider{
 		ID:       o.ID,

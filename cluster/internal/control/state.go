@@ -117,7 +117,8 @@ func takeCensus(self string, processes []process) census {
 	for _, p := range processes {
 		e := p.effects()
 		c.effects |= e
-		c.faults = c.faults || (p.Recent != "" && (p.state == linked || p.state == stalled || p.state == separated))
+		inView := p.state == linked || p.state == stalled || p.state == separated
+		c.faults = c.faults || (inView && p.Recent != "")
 
 		if e.any(counted) {
 			c.running = append(c.running, p.Process)

@@ -63,7 +63,8 @@ type Actions struct {
 // Decide returns the verdict for the current evidence. checks are the results of the node's health
 // checks, and unable is set if it is not ready for a reason of its own.
 func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*Verdict, Actions) {
-	self, last := m.id(), m.verdict
+	self := m.id()
+	last := m.verdict
 	m.presence.check(now)
 	v := &Verdict{census: takeCensus(self, m.classify(now)), Epoch: last.Epoch, Report: m.describe(unable, checks)}
 	c := &v.census
@@ -75,7 +76,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	}
 	own.Apart = serving.NewSet(c.apart, serving.MaxApart)
 	result := serving.Decide(append(c.running, serving.Process{ID: self, Report: *own}), c.silent)
-	v.Group, own.Passive = result.Group, !slices.Contains(result.Group, self)
+	v.Group = result.Group
+	own.Passive = !slices.Contains(result.Group, self)
 	v.Outclassed = own.Faults != "" && !own.Passive && !slices.Contains(result.Ready, self)
 
 	// A node that has served yields only after yieldDelay. One that has never served yields at
@@ -92,7 +94,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	if m.started {
 		m.startedAt = cmp.Or(m.startedAt, now)
 	}
-	v.Searching = !m.cfg.Table && m.members.Len() == 1 && (!m.started || now.Sub(m.startedAt) < searchTime)
+	isNew := !m.started || now.Sub(m.startedAt) < searchTime
+	v.Searching = !m.cfg.Table && m.members.Len() == 1 && isNew
 
 	m.grantAuthority(v, last, now)
 	m.advanceEpoch(v, last, now)
@@ -113,7 +116,8 @@ func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report 
 	var faults, recent []string
 	for _, h := range checks {
 		unable = unable || h.Unable
-		faults, recent = append(faults, h.Faults...), append(recent, h.Recent...)
+		faults = append(faults, h.Faults...)
+		recent = append(recent, h.Recent...)
 	}
 
 	return serving.Report{
@@ -131,8 +135,8 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 	c := &v.census
 
 	// A table settles a tie within seconds, and both sides agree on the oldest meanwhile.
-	majority := len(c.side) > len(c.others) ||
-		(m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others))
+	winsTie := m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others)
+	majority := len(c.side) > len(c.others) || winsTie
 	v.authoritative = majority && !v.Report.Passive && !c.any(unconfirmed)
 
 	// While a process is missing, authority lasts only as long as the table holds a recent row of
@@ -151,7 +155,8 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 	m.qualified = cmp.Or(m.qualified, now)
 	if !m.cfg.Table && c.any(missing) && !last.authoritative && now.Sub(m.qualified) < reportValidity {
 		// While links return one by one, two majorities can share a member without knowing it.
-		v.authoritative, c.effects = false, c.effects|awaited
+		v.authoritative = false
+		c.effects |= awaited
 	}
 }
 

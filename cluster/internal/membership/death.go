@@ -23,12 +23,16 @@ const (
 // ConcludeDeathCheck.
 func (t *Table) BeginDeathCheck(id string, now time.Time) bool {
 	e := t.members[id]
-	if e == nil || id == t.self || e.Linked || e.Left || e.Dead || e.Excused || e.deathCheck == verifying {
+	if e == nil || id == t.self || e.Left || e.Dead {
+		return false
+	}
+	if e.Linked || e.Excused || e.deathCheck == verifying {
 		return false
 	}
 
 	// A member that has recently proved to be running is not checked again.
-	if (e.deathCheck == refuted && e.silence < t.cfg.Fail+downPingInterval) || now.Sub(e.renewed) < RenewalValidity {
+	recentlyRefuted := e.deathCheck == refuted && e.silence < t.cfg.Fail+downPingInterval
+	if recentlyRefuted || now.Sub(e.renewed) < RenewalValidity {
 		return false
 	}
 
@@ -137,7 +141,8 @@ func (t *Table) Replaced() map[string]bool {
 				continue
 			}
 			if i := slices.IndexFunc(all, func(o *Member) bool { return succeeds(e, o) }); i >= 0 {
-				replaced[e.ID], used[all[i].ID] = true, true
+				replaced[e.ID] = true
+				used[all[i].ID] = true
 			}
 		}
 	}
@@ -146,8 +151,9 @@ func (t *Table) Replaced() map[string]bool {
 	match(func(e, o *Member) bool {
 		// A successor has the lower ID if the member's clock was far ahead.
 		younger := o.ID > e.ID || (o.InView && e.authenticated && o.First.After(e.active))
-		return !used[o.ID] && younger && o.ID != t.self && e.Info != nil && o.Info != nil &&
-			o.Info.Name == e.Info.Name && !o.First.Before(e.active.Add(-t.cfg.Fail))
+		sameName := e.Info != nil && o.Info != nil && o.Info.Name == e.Info.Name
+		appearedAfter := !o.First.Before(e.active.Add(-t.cfg.Fail))
+		return !used[o.ID] && o.ID != t.self && younger && sameName && appearedAfter
 	})
 	return replaced
 }

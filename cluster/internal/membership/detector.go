@@ -51,7 +51,8 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 
 		wasSilence := e.silence
 		wasUnresponsive := e.unresponsive
-		e.Watched = t.watchAllLeft > 0 || id == before || id == after || !e.InView || !e.Linked
+		isNeighbor := id == before || id == after
+		e.Watched = t.watchAllLeft > 0 || isNeighbor || !e.InView || !e.Linked
 		e.observe(now, elapsed, activity(id))
 		if t.exempt(e) {
 			e.silence = 0
@@ -65,12 +66,14 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 			continue
 		}
 
-		to, wasOverdue := t.Timeouts(e), e.overdue
+		to := t.Timeouts(e)
+		wasOverdue := e.overdue
 		e.overdue = e.unresponsive >= to.Query
 		if e.silence >= to.Ping || (!e.InView && wasSilence == 0) {
 			ping = append(ping, id)
 		}
-		if e.silence >= to.Query || (e.InView && e.overdue && !wasOverdue) {
+		becameOverdue := e.InView && e.overdue && !wasOverdue
+		if e.silence >= to.Query || becameOverdue {
 			suspects = append(suspects, e)
 		}
 	}
@@ -192,7 +195,8 @@ func (t *Table) HandleSilenceQuery(ids []string) map[string]int {
 func (t *Table) TestLinks(ids []string, now time.Time) (due []string) {
 	for _, id := range ids {
 		if e := t.members[id]; e != nil && e.Linked && now.Sub(e.tested) >= t.cfg.Fail {
-			e.tested, due = now, append(due, id)
+			e.tested = now
+			due = append(due, id)
 		}
 	}
 	return due

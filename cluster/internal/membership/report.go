@@ -8,7 +8,10 @@ const maxReported = 8192 // the table size above which reports add no members
 // from the leave, so that the report does not circulate indefinitely.
 func (t *Table) ReportLeft(id string, ago time.Duration, now time.Time) {
 	e := t.members[id]
-	if ago < 0 || ago > Retention || id == t.self || (e != nil && e.Left) || (e == nil && len(t.members) >= maxReported) {
+	isInvalid := ago < 0 || ago > Retention || id == t.self
+	isKnownToHaveLeft := e != nil && e.Left
+	hasNoRoom := e == nil && len(t.members) >= maxReported
+	if isInvalid || isKnownToHaveLeft || hasNoRoom {
 		return
 	}
 

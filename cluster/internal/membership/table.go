@@ -45,7 +45,10 @@ type Table struct {
 func New(self *Info, cfg Config, now time.Time) *Table {
 	t := &Table{cfg: cfg, self: self.ID, members: map[string]*Member{}, view: []string{self.ID}}
 	e := t.getOrAdd(self.ID, now)
-	e.InGossip, e.Joined, e.Info, e.Addr = true, now, self, self.Addr
+	e.InGossip = true
+	e.Joined = now
+	e.Info = self
+	e.Addr = self.Addr
 	e.Seen = now
 	e.State = Alive
 	e.InView = true
@@ -67,7 +70,9 @@ func (t *Table) GossipJoin(id, addr string, now time.Time) {
 		t.setForgotten(e, false)
 	}
 
-	e.InGossip, e.GossipFailed, e.Addr = true, false, cmp.Or(e.Addr, addr)
+	e.InGossip = true
+	e.GossipFailed = false
+	e.Addr = cmp.Or(e.Addr, addr)
 	e.Seen = now
 }
 
@@ -118,7 +123,9 @@ func (t *Table) SetInfo(in *Info, now time.Time) {
 		e.agreeing = nil // its timeouts shrink before the next tick counts this traffic
 	}
 
-	e.Info, e.Seen, e.Addr = in, now, cmp.Or(in.Addr, e.Addr)
+	e.Info = in
+	e.Seen = now
+	e.Addr = cmp.Or(in.Addr, e.Addr)
 	e.Left = e.Left || in.Left
 	e.Excluded = false // the handshake has informed it
 }
@@ -162,7 +169,8 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 			}
 		}
 
-		e.Excluded = e.Excluded || (t.settled && !(Present(was) && Present(e.State)))
+		stayedPresent := Present(was) && Present(e.State)
+		e.Excluded = e.Excluded || (t.settled && !stayedPresent)
 
 		// A joining member waits for its Info, so that its tags are known when it enters the view.
 		waited := !t.cfg.RequireLink && !t.exempt(e) && e.activity.Datagrams > 0 &&
@@ -243,7 +251,8 @@ func (t *Table) state(e *Member, now time.Time) string {
 
 // exempt reports whether Config.Stretched suspends the timeouts of a member.
 func (t *Table) exempt(e *Member) bool {
-	return t.cfg.Stretched && (e.Linked || (e.LinkChanged.IsZero() && !e.GossipFailed && !e.Down()))
+	isJoining := e.LinkChanged.IsZero() && !e.GossipFailed && !e.Down()
+	return t.cfg.Stretched && (e.Linked || isJoining)
 }
 
 // Alive returns a sorted copy of the view, or nil before Settle.
@@ -264,7 +273,8 @@ func (t *Table) Crashes() uint64 { return t.crashes }
 // Lost returns the addresses of the members that have failed or are missing from gossip.
 func (t *Table) Lost() (addrs []string) {
 	for _, e := range t.members {
-		if !e.Left && !e.Dead && e.Addr != "" && (e.Failed || !e.InGossip) {
+		hasEnded := e.Left || e.Dead
+		if !hasEnded && e.Addr != "" && (e.Failed || !e.InGossip) {
 			addrs = append(addrs, e.Addr)
 		}
 	}

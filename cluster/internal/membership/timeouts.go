@@ -35,7 +35,13 @@ func (t *Table) Timeouts(e *Member) Timeouts {
 	to.Fail += t.ownDelay
 	to.Link += t.ownDelay
 
-	if trip == 0 || (!e.Database && !hostaddr.IsPlaceholder(e.Addr) && !hostaddr.IsPlaceholder(t.members[t.self].Addr)) {
+	if trip == 0 {
+		return to
+	}
+
+	isBehindDatabase := e.Database || hostaddr.IsPlaceholder(e.Addr) ||
+		hostaddr.IsPlaceholder(t.members[t.self].Addr)
+	if !isBehindDatabase {
 		return to
 	}
 

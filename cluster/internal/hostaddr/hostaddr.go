@@ -42,7 +42,8 @@ var hostLocal = regexp.MustCompile(
 
 // rank sorts the addresses as List describes, given the texts of the two routing tables.
 func rank(all []address, routes4, routes6 string) []net.IP {
-	default4, default6 := layout4.defaultInterface(routes4), layout6.defaultInterface(routes6)
+	default4 := layout4.defaultInterface(routes4)
+	default6 := layout6.defaultInterface(routes6)
 	penalty := func(a address) int {
 		n := 0
 		preferred := default4

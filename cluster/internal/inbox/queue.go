@@ -83,7 +83,8 @@ func (x *batch) add(it item, owned bool) {
 	}
 	x.count++
 	n := len(it.payload)
-	if owned || n > smallPayload || it.id != 0 || it.reply != nil || it.credit != x.credit {
+	expectsResponse := it.id != 0 || it.reply != nil
+	if owned || n > smallPayload || expectsResponse || it.credit != x.credit {
 		if !owned {
 			it.payload = clonePayload(it.payload)
 		}
@@ -148,7 +149,8 @@ func (x *batch) each(fn func(it *item)) {
 // reset empties the batch for the next messages.
 func (x *batch) reset() {
 	clear(x.items)
-	x.items, x.chunk = x.items[:0], x.chunk[:0]
+	x.items = x.items[:0]
+	x.chunk = x.chunk[:0]
 	x.count = 0
 	x.credit = nil
 

@@ -81,8 +81,8 @@ func (c *channel) backlog() (streams, bytes int) {
 
 	for _, s := range c.streams {
 		if n := s.out.Len(); n > 0 {
-			streams = streams + 1
-			bytes = bytes + n
+			streams++
+			bytes += n
 		}
 	}
 	return streams, bytes
@@ -90,12 +90,15 @@ func (c *channel) backlog() (streams, bytes int) {
 
 // due reports whether the channel has something to send.
 func (c *channel) due(now time.Time) bool {
-	if c.openingDue || len(c.loose) > 0 || (!c.ackBy.IsZero() && !now.Before(c.ackBy)) {
+	ackIsDue := !c.ackBy.IsZero() && !now.Before(c.ackBy)
+	if c.openingDue || len(c.loose) > 0 || ackIsDue {
 		return true
 	}
 
 	for _, s := range c.streams {
-		if (s.out.Len() > 0 && c.inFlight < window) || (s.out.Len() == 0 && s.closed) {
+		canSendData := s.out.Len() > 0 && c.inFlight < window
+		canSendClose := s.out.Len() == 0 && s.closed
+		if canSendData || canSendClose {
 			return true
 		}
 	}

@@ -56,7 +56,9 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 		}
 
 		vacuum := j.table.dialect == dialect.Postgres && now.After(j.vacuumAt) && total-j.vacuumed >= j.vacuumBytes()
-		if !vacuum && total-written < j.vacuumBytes()/16 && (!tooLarge || now.Sub(measured) < retryInterval) {
+		hasGrown := total-written >= j.vacuumBytes()/16
+		retryIsDue := tooLarge && now.Sub(measured) >= retryInterval
+		if !vacuum && !hasGrown && !retryIsDue {
 			continue
 		}
 

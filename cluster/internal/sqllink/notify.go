@@ -107,8 +107,7 @@ func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*
 		return nil, err
 	}
 
-	if session == nil || !l.wait.IsValid() || l.wait.Type().NumIn() != 1 || l.wait.Type().NumOut() != 2 ||
-		l.wait.Type().In(0) != reflect.TypeFor[context.Context]() {
+	if session == nil || !isWaitMethod(l.wait) {
 		return nil, errCannotListen
 	}
 
@@ -120,6 +119,15 @@ func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*
 		return nil, errCannotListen
 	}
 	return &l, t.exec(ctx, conn, `LISTEN `+notificationChannel(mailbox))
+}
+
+// isWaitMethod reports whether a method exists, takes only a context and has two results.
+func isWaitMethod(method reflect.Value) bool {
+	if !method.IsValid() {
+		return false
+	}
+	t := method.Type()
+	return t.NumIn() == 1 && t.NumOut() == 2 && t.In(0) == reflect.TypeFor[context.Context]()
 }
 
 // callGetter returns the result of a method without arguments, or nil if there is no such method.

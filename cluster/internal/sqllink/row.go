@@ -100,7 +100,8 @@ func parseMessage(b []byte) (m message, err error) {
 	if len(b) == 0 {
 		return m, errFormat
 	}
-	m.flags, b = b[0], b[1:]
+	m.flags = b[0]
+	b = b[1:]
 	m.ack = int64(number())
 
 	for err == nil && len(b) > 0 {

@@ -127,7 +127,8 @@ func (s *statement) add(text string, values ...any) *statement {
 		case isNumber:
 			s.text = strconv.AppendInt(s.text, n, 10)
 		case !s.literals:
-			s.args, s.text = append(s.args, v), append(s.text, '?')
+			s.args = append(s.args, v)
+			s.text = append(s.text, '?')
 		case s.dialect == dialect.Postgres:
 			s.text = append(hex.AppendEncode(append(s.text, `decode('`...), v.([]byte)), `','hex')`...)
 		default:

@@ -43,7 +43,8 @@ func (a *announcer) encodeInfo(to string, leftWithin time.Duration) []byte {
 
 	a.roster.mu.Lock()
 	in := a.roster.self.Clone()
-	in.Gone, in.Flags = a.recentLeavesLocked(leftWithin), a.flags.export()
+	in.Gone = a.recentLeavesLocked(leftWithin)
+	in.Flags = a.flags.export()
 	for id, e := range a.roster.table.All() {
 		if refutable && e.Dead && time.Since(e.Since) < reportDeathsFor {
 			in.Dead = append(in.Dead, id)
@@ -51,7 +52,8 @@ func (a *announcer) encodeInfo(to string, leftWithin time.Duration) []byte {
 		if e.Removed && len(in.Forgot) < maxReportedIDs {
 			in.Forgot = append(in.Forgot, id)
 		}
-		if e.Info != nil && (e.State == FateSuspect || e.State == FateFailed) && len(in.Lost) < maxReportedLost {
+		isUnreachable := e.State == FateSuspect || e.State == FateFailed
+		if e.Info != nil && isUnreachable && len(in.Lost) < maxReportedLost {
 			in.Lost = append(in.Lost, id)
 		}
 	}
@@ -105,22 +107,8 @@ func (a *announcer) announceAndWait(ctx context.Context) error {
 			return
 		}
 
-		for err == nil {
-			select {
-			case res := <-c.done:
-				if !errors.Is(res.err, ErrNoMember) {
-					err = res.err
-				}
-			case <-ctx.Done():
-				err = context.Cause(ctx)
-			case <-a.run.ctx.Done():
-				err = ErrClosed
-			case <-time.After(50 * time.Millisecond):
-				if a.mesh.Up(id) {
-					continue
-				}
-			}
-			break
+		if err == nil {
+			err = a.awaitAck(ctx, id, c)
 		}
 
 		if err != nil {
@@ -134,6 +122,28 @@ func (a *announcer) announceAndWait(ctx context.Context) error {
 		return &PeersError{Failed: failed}
 	}
 	return nil
+}
+
+// awaitAck waits for the result of the call c to a peer. It returns nil if the peer ends or its link
+// goes down meanwhile.
+func (a *announcer) awaitAck(ctx context.Context, id string, c *call) error {
+	for {
+		select {
+		case res := <-c.done:
+			if errors.Is(res.err, ErrNoMember) {
+				return nil
+			}
+			return res.err
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-a.run.ctx.Done():
+			return ErrClosed
+		case <-time.After(50 * time.Millisecond):
+			if !a.mesh.Up(id) {
+				return nil
+			}
+		}
+	}
 }
 
 // decodeInfo decodes and validates the Info that a peer has sent. TagPaused does not count toward

@@ -195,7 +195,8 @@ func (d *dialer) refreshSeeds(ctx context.Context) {
 		d.registry.renewNow.wake()
 	}
 
-	due := contested || !d.roster.isSettled() || !d.allAccountedFor() || d.registry.failure() != nil ||
+	isSearching := contested || !d.roster.isSettled() || !d.allAccountedFor()
+	due := isSearching || d.registry.failure() != nil ||
 		time.Since(d.lastRead) > seedRefreshInterval-seedPollInterval/2
 	if d.readInFlight || !due {
 		return
@@ -260,27 +261,35 @@ func (d *dialer) startRound(ctx context.Context) {
 			continue // The target is reachable but slow, and more handshakes would slow it further.
 		}
 
-		state.connected.Store(false)
-		d.lastSeq++
-		d.inFlight, state.inFlight = d.inFlight+1, state.inFlight+1
-		state.started = now
-		res := attemptResult{target: t, seq: d.lastSeq, pauses: d.pauses}
-		d.run.spawn(func() {
-			res.known, res.err = d.joiner.join(ctx, t, func() {
-				state.connected.Store(true)
-				if hostaddr.IsPlaceholder(t.addr) { // unlike TCP, the table connects to no frozen process
-					state.responded.Store(new(time.Now()))
-				}
-				if t.entry != nil {
-					d.roster.withControl(func(m *control.Machine) { m.Connected(t.entry.ID) })
-				}
-			})
-			select {
-			case d.results <- res:
-			case <-ctx.Done():
+		d.startAttempt(ctx, t, state, now)
+	}
+}
+
+// startAttempt starts an attempt to join a target. Its result arrives on d.results.
+func (d *dialer) startAttempt(ctx context.Context, t target, state *targetState, now time.Time) {
+	state.connected.Store(false)
+	d.lastSeq++
+	d.inFlight++
+	state.inFlight++
+	state.started = now
+
+	res := attemptResult{target: t, seq: d.lastSeq, pauses: d.pauses}
+	d.run.spawn(func() {
+		res.known, res.err = d.joiner.join(ctx, t, func() {
+			state.connected.Store(true)
+			if hostaddr.IsPlaceholder(t.addr) { // unlike TCP, the table connects to no frozen process
+				state.responded.Store(new(time.Now()))
+			}
+			if t.entry != nil {
+				d.roster.withControl(func(m *control.Machine) { m.Connected(t.entry.ID) })
 			}
 		})
-	}
+
+		select {
+		case d.results <- res:
+		case <-ctx.Done():
+		}
+	})
 }
 
 // finishAttempt records the result of an attempt, unless this process was paused since it began.
@@ -336,8 +345,8 @@ func (d *dialer) updateReadiness() {
 		d.roster.settle()
 	}
 
-	if tried || time.Since(d.started) > d.roster.timings.firstRound ||
-		(d.roster.isSettled() && d.registry.failure() != nil) {
+	waitIsOver := tried || time.Since(d.started) > d.roster.timings.firstRound
+	if waitIsOver || (d.roster.isSettled() && d.registry.failure() != nil) {
 		d.markAllSeedsTried()
 	}
 

@@ -59,25 +59,8 @@ func checkTag(key, value string) error {
 func (r *roster) setTag(key, value string) error {
 	r.mu.Lock()
 	if _, ok := r.self.Tags[key]; !ok && value != "" {
-		count := len(r.self.Tags)
-		if _, ok := r.self.Tags[TagPaused]; ok {
-			count--
-		}
-
-		// Some of the library's own tags give up their place if there is no room: first
-		// serving.FilesTag, and then those of proxies. FilesTag itself takes the place of none.
-		if count >= maxTags && r.self.Tags[serving.FilesTag] != "" {
-			r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, serving.FilesTag) })
-			count--
-		}
-		for spare := range r.self.Tags {
-			if count >= maxTags && key != serving.FilesTag && strings.HasPrefix(spare, serving.ProxyTag) {
-				r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, spare) })
-				count--
-			}
-		}
-
-		if count >= maxTags {
+		hasRoom := r.makeRoomForTagLocked(key)
+		if !hasRoom {
 			r.mu.Unlock()
 			return fmt.Errorf("cluster: tag %q would be the %dth; remove one with SetTag(key, \"\")", key, maxTags+1)
 		}
@@ -92,6 +75,28 @@ func (r *roster) setTag(key, value string) error {
 	r.mu.Unlock()
 	r.watchers.notify()
 	return nil
+}
+
+// makeRoomForTagLocked reports whether a new tag may be added. If all places are taken, some of the
+// library's own tags give up theirs: first serving.FilesTag, and then those of proxies. FilesTag
+// itself takes the place of none.
+func (r *roster) makeRoomForTagLocked(key string) bool {
+	count := len(r.self.Tags)
+	if _, ok := r.self.Tags[TagPaused]; ok {
+		count--
+	}
+
+	if count >= maxTags && r.self.Tags[serving.FilesTag] != "" {
+		r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, serving.FilesTag) })
+		count--
+	}
+	for spare := range r.self.Tags {
+		if count >= maxTags && key != serving.FilesTag && strings.HasPrefix(spare, serving.ProxyTag) {
+			r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, spare) })
+			count--
+		}
+	}
+	return count < maxTags
 }
 
 func setOrDelete(m map[string]string, key, value string) {

@@ -197,7 +197,9 @@ func (a *arbiter) evaluateLocked(now time.Time) *control.Verdict {
 // also keeps the node's report current, whether or not a load balancer probes it.
 func (a *arbiter) tick() {
 	a.roster.mu.Lock()
-	v, checks, unable := a.verdict.Load(), a.checks, a.wasUnable
+	v := a.verdict.Load()
+	checks := a.checks
+	unable := a.wasUnable
 	a.roster.mu.Unlock()
 
 	if v.Contested() {

@@ -68,7 +68,8 @@ func (w *certificateWatch) run(ctx context.Context, running <-chan struct{}) {
 
 // report stores a finding, and logs it if its level is new.
 func (w *certificateWatch) report(r *Reason) {
-	if old := w.finding.Swap(r); r != nil && (old == nil || old.Level != r.Level) {
+	old := w.finding.Swap(r)
+	if r != nil && (old == nil || old.Level != r.Level) {
 		w.log.Warn("the certificate needs attention", "reason", r.Text, "remedy", r.Remedy)
 	}
 }
@@ -92,7 +93,8 @@ func (w *certificateWatch) check(ctx context.Context) *Reason {
 	}
 
 	if !validity.Leaf.Equal(w.leaf) {
-		w.leaf, w.unconfirmed = validity.Leaf, w.peers()
+		w.leaf = validity.Leaf
+		w.unconfirmed = w.peers()
 	}
 	if names := w.confirm(ctx); len(names) > 0 {
 		return &Reason{

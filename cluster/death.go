@@ -26,7 +26,8 @@ const (
 func (d *detector) verifyDeath(id, cause string) {
 	d.roster.mu.Lock()
 	mustVerify := d.roster.table.BeginDeathCheck(id, time.Now())
-	addr, witnesses := d.roster.table.Get(id).Addr, d.roster.table.Witnesses(id)
+	addr := d.roster.table.Get(id).Addr
+	witnesses := d.roster.table.Witnesses(id)
 	d.roster.mu.Unlock()
 	if !mustVerify {
 		return

@@ -133,7 +133,9 @@ func (d *detector) testLink(id string, p probe) {
 func (d *detector) testOtherLinks(late string) {
 	var peers []string
 	d.roster.mu.Lock()
-	if t, now := d.roster.table, time.Now(); t.TestLinks([]string{late}, now) != nil {
+	t := d.roster.table
+	now := time.Now()
+	if t.TestLinks([]string{late}, now) != nil {
 		peers = t.TestLinks(slices.DeleteFunc(t.Witnesses(late), func(id string) bool {
 			in := t.Get(id).Info
 			return in == nil || !in.SQLLinks
@@ -152,7 +154,8 @@ func (d *detector) handleProbe(from string, p probe) {
 	var quiet map[string]int
 	var silent, late []string
 	if ids := p.Ask[:min(len(p.Ask), maxReportedIDs)]; len(ids) > 0 {
-		quiet, silent = d.roster.table.HandleSilenceQuery(ids), d.roster.table.TestLinks(ids, time.Now())
+		quiet = d.roster.table.HandleSilenceQuery(ids)
+		silent = d.roster.table.TestLinks(ids, time.Now())
 		d.setHeartbeatRatesLocked()
 	}
 	if p.Late != "" {

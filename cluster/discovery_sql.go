@@ -176,7 +176,8 @@ func (t *sqlTable) Seeds(ctx context.Context, clusterName string) ([]Entry, erro
 		if err := rows.Scan(&e.ID, &e.Type, &e.ClusterName, &e.Hostname, &e.GossipPort, &e.Port, &created, &pinged); err != nil {
 			return err
 		}
-		e.CreateAt, e.LastPingAt = time.UnixMilli(created), time.UnixMilli(pinged)
+		e.CreateAt = time.UnixMilli(created)
+		e.LastPingAt = time.UnixMilli(pinged)
 		entries = append(entries, e)
 		return nil
 	})

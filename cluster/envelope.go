@@ -79,7 +79,10 @@ func parseEnvelope(b []byte) (m message, err error) {
 		return m, errEnvelope
 	}
 
-	m.kind, m.topic, b = b[0], string(b[2:2+int(b[1])]), b[2+int(b[1]):]
+	m.kind = b[0]
+	m.topic = string(b[2 : 2+int(b[1])])
+	b = b[2+int(b[1]):]
+
 	switch m.kind {
 	case kindPost:
 	case kindSend, kindAck, kindRequest, kindResponse:
@@ -87,7 +90,8 @@ func parseEnvelope(b []byte) (m message, err error) {
 		if n <= 0 {
 			return m, errEnvelope
 		}
-		m.id, b = id, b[n:]
+		m.id = id
+		b = b[n:]
 		if m.kind == kindResponse && len(b) == 0 {
 			return m, errEnvelope
 		}

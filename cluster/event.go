@@ -68,8 +68,8 @@ func (l *eventLog) record(e membership.Member, m Member) {
 		next.revision = e.Info.Revision
 	}
 
-	// The last condition skips processes that are known only from the reports of peers.
-	if next == prev || next.state == "" || (prev.state == "" && !e.InView && e.Info == nil) {
+	isOnlyReported := prev.state == "" && !e.InView && e.Info == nil // only peers have met it
+	if next == prev || next.state == "" || isOnlyReported {
 		return
 	}
 
@@ -105,8 +105,11 @@ func (l *eventLog) record(e membership.Member, m Member) {
 // and has not been recorded in that state yet.
 func (l *eventLog) anyNewDeparture(entries []membership.Member) bool {
 	return slices.ContainsFunc(entries, func(e membership.Member) bool {
-		return e.Info != nil && (e.State == FateFailed || (e.State == FateLeft && e.Info.Left)) &&
-			l.recorded[e.ID] != recordedState{e.State, e.Info.Revision}
+		if e.Info == nil {
+			return false
+		}
+		hasDeparted := e.State == FateFailed || (e.State == FateLeft && e.Info.Left)
+		return hasDeparted && l.recorded[e.ID] != recordedState{e.State, e.Info.Revision}
 	})
 }
 

@@ -60,7 +60,8 @@ func (d *dialer) awaitRegistration(ctx context.Context) {
 // maySettle reports whether the first view is as complete as it can be. The arguments are those
 // that updateReadiness describes.
 func (d *dialer) maySettle(resolved, tried bool) bool {
-	overdue, works := time.Since(d.first.due), d.registry.failure() == nil
+	overdue := time.Since(d.first.due)
+	works := d.registry.failure() == nil
 	if d.discoversInDatabase() && overdue < maxSettleDelay {
 		reading := !d.haveEntries && time.Since(d.started) < d.registry.timeout()
 		if reading || slices.ContainsFunc(d.targets, d.mayStillJoin) {
@@ -70,7 +71,8 @@ func (d *dialer) maySettle(resolved, tried bool) bool {
 
 	// An acknowledgement alone is not enough: its sender may be starting too, and enters the view
 	// only when its link is up.
-	return overdue >= 0 || (((resolved && works) || (d.first.acknowledged && tried)) && !d.gossipIsAhead())
+	isComplete := (resolved && works) || (d.first.acknowledged && tried)
+	return overdue >= 0 || (isComplete && !d.gossipIsAhead())
 }
 
 // mayStillJoin reports whether a listed process is missing from the view, and the speed of the

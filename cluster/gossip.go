@@ -81,7 +81,8 @@ func gossipConfig(t timings, id, clusterName string, compress bool, w *transport
 	c.Name = id
 	c.Label = clusterName
 	c.Transport = w
-	c.BindPort, c.AdvertisePort = w.Port(), w.Port()
+	c.BindPort = w.Port()
+	c.AdvertisePort = w.Port()
 
 	c.ProbeInterval = t.probeInterval
 	c.ProbeTimeout = t.probeTimeout
@@ -100,7 +101,8 @@ func gossipConfig(t timings, id, clusterName string, compress bool, w *transport
 	c.Delegate = g
 	c.Events = g
 	c.Alive = g
-	c.LogOutput, c.Logger = nil, log.New(&logBridge{logger}, "", 0)
+	c.LogOutput = nil
+	c.Logger = log.New(&logBridge{logger}, "", 0)
 	return c
 }
 

@@ -57,7 +57,8 @@ func (n *Node) baseStatus() Status {
 	pongTimeout := maxPongAge(n.roster.table.Len())
 	for _, e := range n.roster.table.All() {
 		neverMet := e.Info == nil && !e.InView && (e.Dead || !e.InGossip)
-		if e.State == "" || e.Left || e.Forgotten || replaced[e.ID] || neverMet {
+		isGone := e.Left || e.Forgotten || replaced[e.ID]
+		if e.State == "" || isGone || neverMet {
 			continue
 		}
 

@@ -317,7 +317,8 @@ func (ms *messenger) sendResponse(to string, id uint64, b []byte, err error) {
 		head = append(head, statusClosed)
 		b = nil
 	default:
-		head, b = append(head, statusError), []byte(err.Error())
+		head = append(head, statusError)
+		b = []byte(err.Error())
 	}
 
 	lane := link.Control

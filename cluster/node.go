@@ -84,7 +84,8 @@ func New(cfg Config) (*Node, error) {
 
 // initComponents creates the components that exist before Run, each after those that it uses.
 func (n *Node) initComponents() {
-	cfg, timings := &n.cfg, n.cfg.Profile.timings()
+	cfg := &n.cfg
+	timings := n.cfg.Profile.timings()
 	now := time.Now()
 	n.run = runState{running: make(chan struct{}), ended: make(chan struct{})}
 	n.watchers = watchers{all: map[*watcher]struct{}{}}

@@ -37,7 +37,8 @@ func race(ctx context.Context, routes ...route) (c net.Conn, via string, err err
 		if inFlight > 0 {
 			select {
 			case r := <-results:
-				switch inFlight--; {
+				inFlight--
+				switch {
 				case r.err != nil:
 					errs = append(errs, r.err)
 				case c == nil:

@@ -35,7 +35,8 @@ func (r *reporter) sendDatagrams() {
 	r.roster.mu.Lock()
 	r.roster.control.Prune(time.Now())
 	for id, e := range r.roster.table.All() {
-		if id != r.roster.id && !e.Linked && !e.Left && !e.Dead && !e.Forgotten && e.Addr != "" {
+		mayBeRunning := !e.Left && !e.Dead && !e.Forgotten
+		if id != r.roster.id && !e.Linked && mayBeRunning && e.Addr != "" {
 			to[id] = e.Addr
 		}
 	}

@@ -56,7 +56,9 @@ func (r *registry) seedReasonsLocked(now time.Time) (reasons []Reason) {
 func (r *registry) rowReasonsLocked(now time.Time) (reasons []Reason) {
 	for o := range r.roster.control.Outsiders(now) {
 		e := r.roster.table.Get(o.ID)
-		if !membership.Present(e.State) && !e.Left && (o.Running || o.Possible || o.Failure.Result == control.Unlisted) {
+		isOutside := !membership.Present(e.State) && !e.Left
+		mayBeRunning := o.Running || o.Possible || o.Failure.Result == control.Unlisted
+		if isOutside && mayBeRunning {
 			reasons = append(reasons, r.describeOutsider(o))
 		}
 	}

@@ -80,7 +80,9 @@ func (n *Node) Stats() Stats {
 	s.Handled = in.Handled
 	s.Waiting = in.Waiting
 	s.Unhandled = in.Dropped
-	s.Sent, s.Received, s.Events = n.messenger.sent.Load(), n.messenger.received.Load(), n.events.countsByKind()
+	s.Sent = n.messenger.sent.Load()
+	s.Received = n.messenger.received.Load()
+	s.Events = n.events.countsByKind()
 	if n.cfg.Single || !n.run.isRunning() {
 		return s
 	}

@@ -305,7 +305,9 @@ func exportMember(t *membership.Table, e membership.Member, now time.Time) Membe
 		m.Version = in.Version
 		m.Schema = in.Schema
 		m.ServicePort = in.ServicePort
-		m.Started, m.Draining, m.Zone = time.UnixMilli(in.Started), in.Draining, in.Zone
+		m.Started = time.UnixMilli(in.Started)
+		m.Draining = in.Draining
+		m.Zone = in.Zone
 		m.Tags = make(map[string]string, len(in.Tags))
 		maps.Copy(m.Tags, in.Tags)
 		if m.Addr == "" {

@@ -6,6 +6,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // dialTargets returns the addresses of the entries and of lost members, except those that belong to
@@ -19,13 +21,14 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 	covered := map[string]bool{d.roster.addr: true} // the addresses that need no attempt
 	candidates := d.cfg.seedTargets(entries)
 	for _, e := range d.roster.table.All() {
-		if e.InView && e.InGossip && e.Linked && e.Addr != "" && !includeMembers {
+		if isConnected(e) && e.Addr != "" && !includeMembers {
 			covered[e.Addr] = true
 		}
 		if e.InView && includeMembers && e.ID != d.roster.id && e.Addr != "" {
 			candidates = append(candidates, target{key: e.Addr, addr: e.Addr})
 		}
-		if (e.Failed && !e.Dead && !e.Left && time.Since(e.Seen) < urgentWindow) || (e.Linked && !e.InGossip) {
+		failedRecently := e.Failed && !e.Dead && !e.Left && time.Since(e.Seen) < urgentWindow
+		if failedRecently || (e.Linked && !e.InGossip) {
 			urgent = true
 		}
 	}
@@ -52,7 +55,7 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 			if c.entry.ID == d.roster.id {
 				continue
 			}
-			if e := d.roster.table.Get(c.entry.ID); e.Left || (e.InView && e.InGossip && e.Linked && !includeMembers) {
+			if e := d.roster.table.Get(c.entry.ID); e.Left || (isConnected(e) && !includeMembers) {
 				continue
 			}
 		}
@@ -64,6 +67,9 @@ func (d *dialer) dialTargets(entries []Entry) (targets []target, urgent bool) {
 	slices.SortFunc(targets, func(a, b target) int { return cmp.Compare(a.key, b.key) })
 	return targets, urgent
 }
+
+// isConnected reports whether a member is fully connected, so that dialing it would add nothing.
+func isConnected(e membership.Member) bool { return e.InView && e.InGossip && e.Linked }
 
 // seedTargets returns the addresses at which the entries may be found. An entry without a port has
 // two if BindAddr names a port other than the default, since its process may listen on either.

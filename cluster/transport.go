@@ -40,7 +40,8 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 	tc.Keyring = n.keyring
 	tc.Network = n.cfg.Network
 	tc.Advertise = &net.TCPAddr{IP: adv.IP, Port: adv.Port}
-	tc.Logger, tc.Spawn = n.log, n.run.spawn
+	tc.Logger = n.log
+	tc.Spawn = n.run.spawn
 	t, err := transport.New(tc, ln, pc)
 	if err != nil {
 		return nil, adv, fmt.Errorf("cluster: %w", err)

@@ -58,7 +58,8 @@ func (n *Node) cleanUp(ctx context.Context, e membership.Member) {
 	}
 
 	// If the process is running after all, it registers again.
-	if (e.Left || e.Dead || e.Forgotten) && !e.OnlyReported() && n.roster.isOldest() {
+	hasEnded := e.Left || e.Dead || e.Forgotten
+	if hasEnded && !e.OnlyReported() && n.roster.isOldest() {
 		n.run.spawn(func() {
 			err := n.registry.deregister(ctx, e.ID)
 			if err != nil {

@@ -124,8 +124,8 @@ func (a *announcer) announceAndWait(ctx context.Context) error {
 	return nil
 }
 
-// awaitAck waits for the result of the call c to a peer. It returns nil if the peer ends or its link
-// goes down meanwhile.
+// awaitAck waits for the result of the call c to a peer. It returns nil if the peer ends or its
+// link goes down meanwhile.
 func (a *announcer) awaitAck(ctx context.Context, id string, c *call) error {
 	for {
 		select {

@@ -174,7 +174,7 @@ func (a *arbiter) evaluateLocked(now time.Time) *control.Verdict {
 	for i, c := range a.checks {
 		health[i] = c.Health()
 	}
-	if len(health) > 0 && a.concedesLocked() {
+	if len(health) > 0 && a.starvationIsFaultLocked() {
 		health = append(health, serving.Health{Faults: []string{CodeStarved}, Recent: []string{CodeStarved}})
 	}
 

@@ -34,9 +34,9 @@ func (c *pendingCalls) add(to string, session uint64) (uint64, *call) {
 	defer c.mu.Unlock()
 
 	c.lastID++
-	w := &call{to: to, session: session, done: make(chan callResult, 1)}
-	c.byID[c.lastID] = w
-	return c.lastID, w
+	pending := &call{to: to, session: session, done: make(chan callResult, 1)}
+	c.byID[c.lastID] = pending
+	return c.lastID, pending
 }
 
 func (c *pendingCalls) remove(id uint64) {
@@ -48,16 +48,16 @@ func (c *pendingCalls) remove(id uint64) {
 // finish delivers the result of a call. It ignores a call that has ended or went to another member.
 func (c *pendingCalls) finish(from string, id uint64, res callResult) {
 	c.mu.Lock()
-	w := c.byID[id]
-	if w != nil && w.to == from {
+	pending := c.byID[id]
+	if pending != nil && pending.to == from {
 		delete(c.byID, id)
 	} else {
-		w = nil
+		pending = nil
 	}
 	c.mu.Unlock()
 
-	if w != nil {
-		w.done <- res
+	if pending != nil {
+		pending.done <- res
 	}
 }
 
@@ -68,16 +68,16 @@ func (c *pendingCalls) fail(to string, err error) { c.failBefore(to, math.MaxUin
 func (c *pendingCalls) failBefore(to string, session uint64, err error) {
 	c.mu.Lock()
 	var ended []*call
-	for id, w := range c.byID {
-		if to == "" || (w.to == to && w.session < session) {
-			ended = append(ended, w)
+	for id, pending := range c.byID {
+		if to == "" || (pending.to == to && pending.session < session) {
+			ended = append(ended, pending)
 			delete(c.byID, id)
 		}
 	}
 	c.mu.Unlock()
 
-	for _, w := range ended {
-		w.done <- callResult{err: err}
+	for _, pending := range ended {
+		pending.done <- callResult{err: err}
 	}
 }
 

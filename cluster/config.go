@@ -161,8 +161,8 @@ const (
 	WAN                  // for round trips of up to 300 ms
 
 	// Economy has the timeouts of WAN, and uses them to leave an idle database alone. While all
-	// members have it, SQLLinks poll twice a second, so the first message after an idle time can take
-	// 0.5 s.
+	// members have it, SQLLinks poll twice a second, so the first message after an idle time can
+	// take 0.5 s.
 	Economy
 )
 

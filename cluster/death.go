@@ -41,7 +41,7 @@ func (d *detector) verifyDeath(id, cause string) {
 
 	_, rtt, _ := d.mesh.Offset(id)
 	wait := refuteTimeout + 3*rtt
-	viaTable := d.sql.serves(id) // behind a firewall that refuses, the response comes that way
+	viaTable := d.sql.mayCarry(id) // behind a firewall that refuses, the response comes that way
 	d.run.spawn(func() {
 		// Several short waits let the readers run even if this process is short of CPU time.
 		const steps = 5

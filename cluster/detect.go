@@ -69,14 +69,14 @@ func (d *detector) tick(elapsed time.Duration) {
 		d.roster.control.SetOutage(outage, time.Now())
 	}
 
-	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
+	toPing, toQuery := d.roster.table.Observe(time.Now(), elapsed, d.activity)
 	d.setHeartbeatRatesLocked()
 	d.roster.mu.Unlock()
 
 	for _, id := range toPing {
 		d.ping(d.roster.member(id).Addr)
 	}
-	for peer, ids := range toAsk {
+	for peer, ids := range toQuery {
 		d.sendProbe(peer, probe{Ask: ids})
 	}
 }
@@ -122,14 +122,14 @@ func (d *detector) testLink(id string, p probe) {
 
 	p.Padding = strings.Repeat(" ", paddingSize)
 	d.sendProbe(id, p)
-	if d.sql.serves(id) {
+	if d.sql.mayCarry(id) {
 		d.mesh.Ping(id)
 	}
 }
 
 // testOtherLinks is called when the link to a member is late. The fault may be at either end, so it
 // tests this node's other links that could move to the table, and has the peers test theirs to that
-// member. It does nothing if another node has already asked for such a test.
+// member. It does nothing if another node has already requested such a test.
 func (d *detector) testOtherLinks(late string) {
 	var peers []string
 	d.roster.mu.Lock()

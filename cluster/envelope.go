@@ -33,7 +33,7 @@ const (
 // So do acknowledgements and small responses: if those waited behind other messages, two nodes
 // whose handlers send requests to each other could deadlock.
 const (
-	kindInfo  = 16 // a membership.Info as JSON; a call ID other than 0 asks for kindAck
+	kindInfo  = 16 // a membership.Info as JSON; a call ID other than 0 requests kindAck
 	kindDead  = 17 // a JSON array of the IDs of dead members
 	kindProbe = 18 // a probe as JSON
 )

@@ -39,7 +39,7 @@ type gossiper struct {
 }
 
 // startGossip starts memberlist on the given transport.
-func (n *Node) startGossip(w *transport.Transport) (err error) {
+func (n *Node) startGossip(tr *transport.Transport) (err error) {
 	g := &gossiper{
 		run:        &n.run,
 		roster:     &n.roster,
@@ -47,7 +47,7 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 		onDatagram: n.roster.handleDatagram,
 	}
 
-	c := gossipConfig(n.roster.timings, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
+	c := gossipConfig(n.roster.timings, n.ID(), n.cfg.ClusterName, n.cfg.Compress, tr, g, n.log)
 	if n.sql != nil && n.sql.cfg.Only {
 		// A datagram may wait for a heartbeat at either end. All paths lead through the table, so
 		// repeating a late probe on another would only add load.
@@ -76,13 +76,13 @@ const maxGossipDatagram = 1280 - 40 - 8 - 5
 // gossipConfig returns the configuration for memberlist. Its encryption stays off, because the
 // transport encrypts. Its timeouts do not grow when it considers itself unhealthy, because gossip
 // alone never removes a member: the links are consulted first.
-func gossipConfig(t timings, id, clusterName string, compress bool, w *transport.Transport, g *gossiper, logger *slog.Logger) *memberlist.Config {
+func gossipConfig(t timings, id, clusterName string, compress bool, tr *transport.Transport, g *gossiper, logger *slog.Logger) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = id
 	c.Label = clusterName
-	c.Transport = w
-	c.BindPort = w.Port()
-	c.AdvertisePort = w.Port()
+	c.Transport = tr
+	c.BindPort = tr.Port()
+	c.AdvertisePort = tr.Port()
 
 	c.ProbeInterval = t.probeInterval
 	c.ProbeTimeout = t.probeTimeout
@@ -93,7 +93,7 @@ func gossipConfig(t timings, id, clusterName string, compress bool, w *transport
 	c.AwarenessMaxMultiplier = 1
 	c.PushPullInterval = t.pushPullInterval
 	c.TCPTimeout = t.streamTimeout
-	c.UDPBufferSize = maxGossipDatagram - w.Overhead()
+	c.UDPBufferSize = maxGossipDatagram - tr.Overhead()
 	c.RetransmitMult = 4
 	c.GossipToTheDeadTime = 30 * time.Second
 	c.EnableCompression = compress

@@ -162,7 +162,8 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	return n.arbiter.markYieldLocked(reasons, now)
 }
 
-// setupRemedy returns what to do if err shows that the database is set up wrongly, and otherwise "".
+// setupRemedy returns what to do if err shows that the database is set up wrongly, and otherwise
+// "".
 func setupRemedy(err error) string {
 	switch {
 	case errors.Is(err, dbsettings.ErrUnsafe):

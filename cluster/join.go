@@ -203,8 +203,8 @@ func (j *joiner) sendJoinQuery(ctx context.Context, dialTimeout time.Duration, a
 	return resp, nil
 }
 
-// answerJoinQuery returns the response to another process's query.
-func (j *joiner) answerJoinQuery(q joinQuery) joinResponse {
+// respondToJoinQuery returns the response to another process's query.
+func (j *joiner) respondToJoinQuery(q joinQuery) joinResponse {
 	if q.ByRow && !j.registry.admits(q.ID) {
 		return joinResponse{ID: j.roster.selfID(), Unlisted: true}
 	}

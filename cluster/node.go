@@ -189,7 +189,7 @@ func (n *Node) initComponents() {
 	n.hooks = newHookQueue()
 
 	if self.SQLLinks {
-		n.sql = &sqlPaths{Network: cfg.Network, cfg: *cfg.SQLLinks, roster: &n.roster, mute: map[string]time.Time{}}
+		n.sql = &sqlPaths{Network: cfg.Network, cfg: *cfg.SQLLinks, roster: &n.roster, silentAt: map[string]time.Time{}}
 		n.arbiter.sql = n.sql
 		cfg.Network = n.sql
 	}

@@ -19,9 +19,9 @@ import (
 // holds no lock while it calls eligible, which may therefore call [Node.Tag]. It may skip that call
 // for a member that would not be chosen.
 //
-// Nodes with the same view and the same eligible agree. A member that joins or leaves moves only its
-// own keys, and [Node.Notify] signals such changes. The owner is the member with the highest SHA-256
-// hash of its ID followed by key, in every release.
+// Nodes with the same view and the same eligible agree. A member that joins or leaves moves only
+// its own keys, and [Node.Notify] signals such changes. The owner is the member with the highest
+// SHA-256 hash of its ID followed by key, in every release.
 //
 // Each node decides from its own view:
 //
@@ -48,8 +48,8 @@ func (n *Node) Owner(key string, eligible func(id string) bool) string {
 }
 
 // highestHash returns the accepted ID that has the highest hash for key, or "" if there is none. It
-// calls accept only for an ID that beats the best one so far. Nodes of different releases must agree,
-// so the hash can never change.
+// calls accept only for an ID that beats the best one so far. Nodes of different releases must
+// agree, so the hash can never change.
 func highestHash(ids []string, key string, accept func(id string) bool) string {
 	var best string
 	var highest [sha256.Size]byte

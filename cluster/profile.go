@@ -90,7 +90,8 @@ func (p Profile) timings() timings {
 		t.detector.Ping = 2 * time.Second
 		t.probeInterval = 5 * time.Second
 		t.probeTimeout = 3 * time.Second
-		// The peers count the silence from the last heartbeat, which may precede a pause by that much.
+		// The peers count the silence from the last heartbeat, which may precede a pause by that
+		// much.
 		t.pause -= t.tableBeat + t.tablePoll
 	}
 	return t

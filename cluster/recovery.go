@@ -36,8 +36,8 @@ func (r recovery) run(ctx context.Context) {
 				r.detector.mesh.Redial(id, time.Time{})
 			}
 
-			// The round trips come last, because all pairs of nodes make them, and because they must
-			// include a process that joins during the read.
+			// The round trips come last, because all pairs of nodes make them, and because they
+			// must include a process that joins during the read.
 			if began := time.Now(); r.nobodyOutside(ctx) && r.peersRespond(ctx) {
 				table.EndRecovery(began)
 			}

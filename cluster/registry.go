@@ -25,11 +25,11 @@ type registry struct {
 	run    *runState
 	roster *roster
 
-	sem        chan struct{} // a semaphore that allows one call of Config.Discovery at a time
-	registered chan struct{} // closed when discovery has accepted this node's entry
-	attempted  wakeup        // receives a value after each attempt to register or renew
-	renewNow   wakeup        // renews this node's entry at once
-	took       atomic.Int64  // the duration of the last successful call
+	sem          chan struct{} // a semaphore that allows one call of Config.Discovery at a time
+	registered   chan struct{} // closed when discovery has accepted this node's entry
+	attempted    wakeup        // receives a value after each attempt to register or renew
+	renewNow     wakeup        // renews this node's entry at once
+	lastCallTime atomic.Int64  // the duration of the last successful call
 
 	// roster.mu guards these, because Status evaluates them together with the member table.
 	err  error    // the first of errs that is not nil
@@ -140,14 +140,14 @@ func (r *registry) call(ctx context.Context, fn func(ctx context.Context) error)
 	began := time.Now()
 	err := fn(ctx)
 	if err == nil {
-		r.took.Store(int64(time.Since(began)))
+		r.lastCallTime.Store(int64(time.Since(began)))
 	}
 	return err
 }
 
 // timeout limits a call of discovery together with the calls that are ahead of it.
 func (r *registry) timeout() time.Duration {
-	return max(r.roster.timings.discovery, queuedCalls*time.Duration(r.took.Load()))
+	return max(r.roster.timings.discovery, queuedCalls*time.Duration(r.lastCallTime.Load()))
 }
 
 // These are the indexes of registry.errs. Reads can fail while writes work, and the reverse.

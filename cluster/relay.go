@@ -100,7 +100,7 @@ func (r *relayer) dialDirect(ctx context.Context, to string) (net.Conn, error) {
 // dial implements link.Config.Relay. If the link may use the table, dial races all routes, because
 // in a partition the better ones fail only by timing out.
 func (r *relayer) dial(ctx context.Context, to string) (c net.Conn, via string, err error) {
-	if !r.sql.serves(to) {
+	if !r.sql.mayCarry(to) {
 		return r.dialRelayed(ctx, to)
 	}
 
@@ -155,7 +155,7 @@ func (r *relayer) candidates(to string) func(yield func(id, addr string) bool) {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(addrs)), func(id string) bool {
 		return !r.mesh.Up(id) || r.mesh.Via(id) != "" || !r.mesh.HasFeatures(id, link.FeatureRelay)
 	})
-	if (failed || r.sql.serves(to)) && len(ids) > 2 {
+	if (failed || r.sql.mayCarry(to)) && len(ids) > 2 {
 		ids = []string{ids[0], ids[1+rand.IntN(len(ids)-1)]}
 	}
 

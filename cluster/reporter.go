@@ -108,9 +108,9 @@ func (r *reporter) withdraw(ctx context.Context) error {
 	})
 }
 
-// askFitness requests the results of their checks from the members that send no report, if this
+// requestFitness requests the results of their checks from the members that send no report, if this
 // node's readiness may depend on them. The console of release 0.1.0 responds.
-func (r *reporter) askFitness(ctx context.Context) {
+func (r *reporter) requestFitness(ctx context.Context) {
 	r.roster.mu.Lock()
 	defer r.roster.mu.Unlock()
 	if r.roster.self.Serving.Recent == "" {

@@ -94,7 +94,7 @@ func (n *Node) runCluster(ctx context.Context) error {
 		}
 	}
 
-	tc.OnQuery = func(c net.Conn) { serveJoinQuery(c, n.joiner.answerJoinQuery) }
+	tc.OnQuery = func(c net.Conn) { serveJoinQuery(c, n.joiner.respondToJoinQuery) }
 	tc.OnRelay = func(c net.Conn) {
 		select {
 		case <-linksReady:
@@ -107,19 +107,19 @@ func (n *Node) runCluster(ctx context.Context) error {
 	// The detector is created below, before datagrams are served.
 	tc.OnPong = func(from string) { n.detector.handlePong(from) }
 
-	w, adv, err := n.openTransport(ctx, tc)
+	tr, adv, err := n.openTransport(ctx, tc)
 	if err != nil {
 		return err
 	}
-	defer w.Close()
+	defer tr.Close()
 
-	n.transport = w
-	n.joiner.transport = w
+	n.transport = tr
+	n.joiner.transport = tr
 	n.roster.setAddr(adv)
-	n.run.spawn(w.ServeStreams)
+	n.run.spawn(tr.ServeStreams)
 
 	n.joiner.chooseID(ctx, n.joiner.readFirstSeeds(ctx, start))
-	if err := w.SetID(n.ID()); err != nil {
+	if err := tr.SetID(n.ID()); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
 
@@ -130,10 +130,10 @@ func (n *Node) runCluster(ctx context.Context) error {
 
 	n.messenger.inbox.Start(ctx, n.run.spawn)
 	n.run.spawn(func() { _ = n.mesh.Run(ctx) }) // fails only when called twice
-	n.run.spawn(w.ServeDatagrams)
+	n.run.spawn(tr.ServeDatagrams)
 	close(linksReady)
 
-	if err := n.startGossip(w); err != nil {
+	if err := n.startGossip(tr); err != nil {
 		return err
 	}
 	defer n.gossip.list.Shutdown()
@@ -220,7 +220,7 @@ func (n *Node) tickLoop(ctx context.Context) {
 			n.arbiter.tick()
 			if i%5 == 0 {
 				n.reporter.sendDatagrams()
-				n.reporter.askFitness(ctx)
+				n.reporter.requestFitness(ctx)
 			}
 		}
 		lastTick = now

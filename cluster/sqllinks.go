@@ -30,10 +30,10 @@ type SQLLinks struct {
 	// register, as SQLDiscovery does.
 	Only bool
 
-	// MaxBytesPerSecond limits the bytes that this node writes to the table, for all peers together.
-	// Messages wait while the budget is used up. After 5 s of that, a node without Only stops using
-	// the table for 30 s, and its links fail as they would without SQLLinks. The default is 8 MiB,
-	// and the minimum 64 KiB.
+	// MaxBytesPerSecond limits the bytes that this node writes to the table, for all peers
+	// together. Messages wait while the budget is used up. After 5 s of that, a node without Only
+	// stops using the table for 30 s, and its links fail as they would without SQLLinks. The
+	// default is 8 MiB, and the minimum 64 KiB.
 	MaxBytesPerSecond int
 
 	// MaxTableBytes is the size of the table, including deleted rows that an old snapshot keeps,
@@ -42,14 +42,14 @@ type SQLLinks struct {
 	MaxTableBytes int64
 
 	// UnreadyAfter makes a node with Only unready once it has been unable to use the table for this
-	// long, which must be at least 1 s. The node cannot tell whether the others share the outage, so
-	// the oldest member that takes requests stays ready in any case. By default, all stay ready.
+	// long, which must be at least 1 s. The node cannot tell whether the others share the outage,
+	// so the oldest member that takes requests stays ready in any case. By default, all stay ready.
 	UnreadyAfter time.Duration
 
-	// Listener receives PostgreSQL's notifications on a connection outside DB, which saves the polls
-	// for each message. Get one from package pqlisten, which also describes the method. Without it,
-	// only a DB that uses pgx without a pooler gets notifications. While a Listener gets none, the
-	// node polls and its status is amber.
+	// Listener receives PostgreSQL's notifications on a connection outside DB, which saves the
+	// polls for each message. Get one from package pqlisten, which also describes the method.
+	// Without it, only a DB that uses pgx without a pooler gets notifications. While a Listener
+	// gets none, the node polls and its status is amber.
 	Listener interface {
 		Listen(ctx context.Context, channel string, ready func(), notified func(payload string)) error
 	}

@@ -70,10 +70,10 @@ func (r *roster) tickStarvation() bool {
 	return starved
 }
 
-// concedesLocked reports whether the node's starvation counts as a fault in the serving rule. A peer
-// that has lost it only because it is late must not yield to it, and send it all requests. But load
-// must not decide a real partition, or make several nodes yield to one.
-func (a *arbiter) concedesLocked() bool {
+// starvationIsFaultLocked reports whether the node's starvation counts as a fault in the serving
+// rule. A peer that has lost it only because it is late must not yield to it, and send it all
+// requests. But load must not decide a real partition, or make several nodes yield to one.
+func (a *arbiter) starvationIsFaultLocked() bool {
 	last := a.verdict.Load()
 	starved := a.roster.starvation.active
 

@@ -88,11 +88,11 @@ func (n *Node) Stats() Stats {
 	}
 
 	// Run sets these components before it closes run.running, so they need no lock.
-	w := n.transport.Stats()
-	s.Refused = w.Refused
-	s.TurnedAway = w.TurnedAway
-	s.Forged = w.Forged
-	s.CertificateExpiry = w.CertificateExpiry
+	tr := n.transport.Stats()
+	s.Refused = tr.Refused
+	s.TurnedAway = tr.TurnedAway
+	s.Forged = tr.Forged
+	s.CertificateExpiry = tr.CertificateExpiry
 
 	table := n.sql.state()
 	s.SQLStatements = table.Statements

@@ -63,9 +63,10 @@ func (m *Machine) classify(now time.Time) []process {
 		}
 	}
 
-	m.assume(all)
+	m.presumeGroup(all)
 	for i, p := range all {
-		// Datagrams may pass in one direction only, so their sender may not know that this node runs.
+		// Datagrams may pass in one direction only, so their sender may not know that this node
+		// runs.
 		runsApart := p.state == rival || (p.state == separated && !p.Passive)
 		all[i].also |= uncertain.when(!m.cfg.Table && runsApart)
 	}
@@ -82,7 +83,8 @@ func (c *classifier) member(p membership.Member) process {
 	}
 	report.Unable = report.Unable || p.State == membership.Draining
 
-	// A new report may not have arrived if the link is stalled, or the member has only just returned.
+	// A new report may not have arrived if the link is stalled, or the member has only just
+	// returned.
 	s := linked
 	outdated := p.Unresponsive() >= c.cfg.Query || c.now.Sub(p.Since) < healthValidity
 	switch r := c.reports.received[p.ID]; {
@@ -268,10 +270,10 @@ func (c *classifier) down(p membership.Member) state {
 	return silent
 }
 
-// assume makes the running processes without a report one healthy group. They may be making the
-// same assumption about this node, so they stay junior unless one of them is older than its whole
-// side, or does not yield to it anyway. That keeps the side of the oldest process serving.
-func (m *Machine) assume(all []process) {
+// presumeGroup makes the running processes without a report one healthy group. They may be making
+// the same assumption about this node, so they stay junior unless one of them is older than its
+// whole side, or does not yield to it anyway. That keeps the side of the oldest process serving.
+func (m *Machine) presumeGroup(all []process) {
 	side := []string{m.id()}
 	for _, p := range all {
 		if p.state == linked {

@@ -35,12 +35,12 @@
 //
 // # Safety
 //
-// Once [Machine.Exclusive] has succeeded, no process outside the view has authority in an epoch that
-// began before the call.
+// Once [Machine.Exclusive] has succeeded, no process outside the view has authority in an epoch
+// that began before the call.
 //
 // With a table, a node that misses a member has authority only while the table holds a recent row
 // of it that is not passive. A node that reads the table therefore sees every other node that can
-// have authority; presence.go explains when a node may stop writing. Without a table, authority needs
-// a majority of the members, which only one side can have. The package's simulation checks this, and
-// lists the exceptions.
+// have authority; presence.go explains when a node may stop writing. Without a table, authority
+// needs a majority of the members, which only one side can have. The package's simulation checks
+// this, and lists the exceptions.
 package control

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A member that has crashed cannot be told from one that has lost both its links and the database.
+// A member that has crashed looks the same as one that has lost both its links and the database.
 // The others must therefore look for its row until it is forgotten, but they need not keep writing
 // theirs. Once it has been absent for dormantAfter, they only read, and each read renews their
 // authority for readLease. In return, a node that may have been absent for so long writes its row,

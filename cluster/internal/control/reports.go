@@ -79,7 +79,7 @@ func (rs *reports) age(r received, p membership.Member, now time.Time) time.Dura
 // size above that of their own group, so the size follows the verdict.
 func (m *Machine) SendRow() serving.Row {
 	v := m.verdict
-	row := serving.Row{ID: m.id(), Size: m.members.GroupSize() + len(v.census.apart), Report: &v.Report}
+	row := serving.Row{ID: m.id(), Size: m.members.GroupSize() + len(v.summary.apart), Report: &v.Report}
 	if v.Report.Passive {
 		row.Size = 0
 		m.reports.leased = time.Time{}
@@ -119,7 +119,7 @@ type Exchange struct {
 // BeginExchange starts an exchange through the table. Own is the zero Row if a read is enough.
 func (m *Machine) BeginExchange(now time.Time) Exchange {
 	m.reports.started = now
-	if !m.verdict.census.any(missing | needsReport) {
+	if !m.verdict.summary.any(missing | needsReport) {
 		return Exchange{Began: now}
 	}
 	return Exchange{Began: now, Own: m.SendRow()}
@@ -143,8 +143,8 @@ func (m *Machine) EndExchange(x Exchange, now time.Time) {
 		rs.leased = x.Began
 	}
 
-	// The side of a draining process stops counting it when it leaves, and both sides would yield if
-	// this one counted it for longer.
+	// The side of a draining process stops counting it when it leaves, and both sides would yield
+	// if this one counted it for longer.
 	maps.DeleteFunc(rs.received, func(id string, r received) bool {
 		return r.report != nil && r.report.Unable && !r.written.IsZero() &&
 			!slices.ContainsFunc(x.Rows, func(row serving.Row) bool { return row.ID == id })

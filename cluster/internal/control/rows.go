@@ -222,7 +222,8 @@ func (m *Machine) assess(o *outsider, now time.Time) Outsider {
 	failing := f.Result != Reached && f.Result != Unlisted
 
 	// A refusal is what a restart after a crash looks like, so it does not delay readiness. Neither
-	// does the silence of a process without a port, because no firewall lies between it and this node.
+	// does the silence of a process without a port, because no firewall lies between it and this
+	// node.
 	isSilentWithoutPort := m.cfg.SQLLinks && hostaddr.IsPlaceholder(o.Addr) && !f.Result.Rejected()
 	crashed := f.Result == Refused || isSilentWithoutPort
 

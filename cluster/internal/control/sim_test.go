@@ -284,7 +284,7 @@ func (w *world) awaitService(limit time.Duration) {
 	for end := w.now.Add(limit); w.err == nil; w.run(membership.Tick) {
 		if !slices.ContainsFunc(w.nodes, func(n *node) bool {
 			apart := func(o *node) bool { return o != n && o.runs() && n.peers[o.index].Overdue }
-			return n.runs() && (!n.usesCache() || n.verdict.census.any(awaited) || slices.ContainsFunc(w.nodes, apart))
+			return n.runs() && (!n.usesCache() || n.verdict.summary.any(awaited) || slices.ContainsFunc(w.nodes, apart))
 		}) {
 			return
 		}

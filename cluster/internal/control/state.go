@@ -23,7 +23,7 @@ const (
 	dormant  // it has been absent for long; see presence.go
 	unaware  // it may consider this node dormant, and so have authority without a row
 
-	// These processes run, but have no current report. See Machine.assume.
+	// These processes run, but have no current report. See Machine.presumeGroup.
 	presumed // it counts as a member of a healthy group
 	junior   // it is expected to yield to this node
 
@@ -98,8 +98,8 @@ type process struct {
 
 func (p process) effects() effects { return effectsOf[p.state] | p.also }
 
-// A census sums up the processes.
-type census struct {
+// A summary sums up the processes.
+type summary struct {
 	effects                   // of any process
 	running []serving.Process // the processes that are counted
 	apart   []string
@@ -109,10 +109,10 @@ type census struct {
 	faults  bool     // the checks of a member of the view fail or have just recovered
 }
 
-// takeCensus sums up the processes other than self.
-func takeCensus(self string, processes []process) census {
+// summarize sums up the processes other than self.
+func summarize(self string, processes []process) summary {
 	n := len(processes) + 1
-	c := census{side: append(make([]string, 0, n), self), running: make([]serving.Process, 0, n)}
+	c := summary{side: append(make([]string, 0, n), self), running: make([]serving.Process, 0, n)}
 
 	for _, p := range processes {
 		e := p.effects()

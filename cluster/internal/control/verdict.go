@@ -17,8 +17,8 @@ const (
 	// leaseMargin is how much sooner than its rowValidity the authority of a node that misses a
 	// member ends.
 	leaseMargin = time.Second
-	// epochDelay is how long a node may lack authority without starting a new epoch, unless it finds
-	// a running process outside its view.
+	// epochDelay is how long a node may lack authority without starting a new epoch, unless it
+	// finds a running process outside its view.
 	epochDelay = 500 * time.Millisecond
 	// searchTime is how long after its start a node without a table expects to find its first peer.
 	searchTime = 2 * time.Second
@@ -34,7 +34,7 @@ type Verdict struct {
 	Searching  bool   // the node is new and alone, and no table shows whether others run
 	Epoch      uint64 // see serving.Arbiter
 
-	census        census
+	summary       summary
 	authoritative bool
 	leaseEnd      time.Time // the end of the authority; zero if it needs no lease
 }
@@ -45,13 +45,13 @@ func (v *Verdict) Authoritative(now func() time.Time) bool {
 }
 
 // Settled reports whether the node serves and misses no process.
-func (v *Verdict) Settled() bool { return !v.Report.Passive && !v.census.any(missing|watched|awaited) }
+func (v *Verdict) Settled() bool { return !v.Report.Passive && !v.summary.any(missing|watched|awaited) }
 
 // Split reports whether the node must keep exchanging reports through the table.
-func (v *Verdict) Split() bool { return v.census.any(missing | watched | needsReport) }
+func (v *Verdict) Split() bool { return v.summary.any(missing | watched | needsReport) }
 
 // Contested reports whether the verdict may depend on the node's health.
-func (v *Verdict) Contested() bool { return v.Split() || v.census.faults || v.Report.Recent != "" }
+func (v *Verdict) Contested() bool { return v.Split() || v.summary.faults || v.Report.Recent != "" }
 
 // Actions are what the owner must do after a verdict.
 type Actions struct {
@@ -66,8 +66,8 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	self := m.id()
 	last := m.verdict
 	m.presence.check(now)
-	v := &Verdict{census: takeCensus(self, m.classify(now)), Epoch: last.Epoch, Report: m.describe(unable, checks)}
-	c := &v.census
+	v := &Verdict{summary: summarize(self, m.classify(now)), Epoch: last.Epoch, Report: m.ownReport(unable, checks)}
+	c := &v.summary
 	own := &v.Report
 
 	// Apply the serving rule to this node and to the processes that are known to run.
@@ -106,13 +106,13 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	m.verdict = v
 	return v, Actions{
 		Announce: v.Report != last.Report,
-		Exchange: v.Report != last.Report || (c.effects &^ last.census.effects).any(missing|watched|needsReport),
+		Exchange: v.Report != last.Report || (c.effects &^ last.summary.effects).any(missing|watched|needsReport),
 		Notify:   v.Yielding != last.Yielding,
 	}
 }
 
-// describe returns the node's report, apart from what depends on the other processes.
-func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report {
+// ownReport returns the node's report, apart from what depends on the other processes.
+func (m *Machine) ownReport(unable bool, checks []serving.Health) serving.Report {
 	var faults, recent []string
 	for _, h := range checks {
 		unable = unable || h.Unable
@@ -132,7 +132,7 @@ func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report 
 
 // grantAuthority sets the authority of v and its lease.
 func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
-	c := &v.census
+	c := &v.summary
 
 	// A table settles a tie within seconds, and both sides agree on the oldest meanwhile.
 	winsTie := m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others)
@@ -166,7 +166,7 @@ func (m *Machine) advanceEpoch(v, last *Verdict, now time.Time) {
 	expired := last.authoritative && !last.leaseEnd.IsZero() && !now.Before(last.leaseEnd)
 	switch {
 	// These three cases count as a doubt that has already lasted for epochDelay.
-	case v.Report.Passive, expired, v.census.any(apart) && !last.census.any(apart):
+	case v.Report.Passive, expired, v.summary.any(apart) && !last.summary.any(apart):
 		m.doubtSince = now.Add(-epochDelay)
 	case !v.authoritative && m.doubtSince.IsZero():
 		m.doubtSince = now
@@ -186,7 +186,7 @@ var errYielding = errors.New("this node is cut off from the nodes that serve; se
 // can return under the last verdict, and with which result.
 func (m *Machine) Exclusive(began time.Time) (done bool, err error) {
 	v := m.verdict
-	c := &m.verdict.census
+	c := &m.verdict.summary
 
 	switch {
 	case v.Yielding && !m.mayBePredecessors(v.Group):

@@ -50,7 +50,7 @@ type Message struct {
 	parkedAt time.Time // when it was parked
 }
 
-func (d Message) isRequest() bool { return d.Reply != nil || d.ID != 0 }
+func (m Message) isRequest() bool { return m.Reply != nil || m.ID != 0 }
 
 // Cost returns the credit that a message holds until it has been handled.
 func Cost(topic string, payload []byte) int64 {
@@ -250,15 +250,15 @@ func (b *Inbox) find(from string, name []byte) *queue {
 }
 
 // Deliver accepts a message without waiting for its queue. The sender's credit bounds the queue.
-func (b *Inbox) Deliver(name string, d Message) {
+func (b *Inbox) Deliver(name string, m Message) {
 	b.mu.Lock()
-	owned := len(d.Payload) > smallPayload
+	owned := len(m.Payload) > smallPayload
 	if t := b.topics[name]; t != nil && t.current.Load() != nil && t.current.Load().inline {
 		owned = false // an inline handler usually runs at once, and needs no copy
 	}
 	if owned {
 		b.mu.Unlock()
-		d.Payload = clonePayload(d.Payload) // not under the lock
+		m.Payload = clonePayload(m.Payload) // not under the lock
 		b.mu.Lock()
 	}
 
@@ -266,43 +266,43 @@ func (b *Inbox) Deliver(name string, d Message) {
 	switch {
 	case b.closed.Load():
 		b.mu.Unlock()
-		b.refuse(d, b.cfg.ErrClosed)
+		b.refuse(m, b.cfg.ErrClosed)
 
 	case t == nil:
-		awaited := !d.isRequest() || b.awaitsHandlerLocked(name)
-		ok := awaited && b.parkLocked(name, d, owned)
+		awaited := !m.isRequest() || b.awaitsHandlerLocked(name)
+		ok := awaited && b.parkLocked(name, m, owned)
 		if awaited && !ok {
 			b.dropped++
 		}
 		b.mu.Unlock()
-		d.Credit.release(Cost(name, d.Payload)) // parked or dropped
+		m.Credit.release(Cost(name, m.Payload)) // parked or dropped
 		if !ok {
-			b.refuse(d, b.cfg.ErrNoHandler)
+			b.refuse(m, b.cfg.ErrNoHandler)
 		}
 
 	case t.current.Load() == nil:
 		b.dropped++
 		b.mu.Unlock()
-		if d.Credit != nil {
-			d.Credit.release(Cost(name, d.Payload))
-			d.Credit = nil
+		if m.Credit != nil {
+			m.Credit.release(Cost(name, m.Payload))
+			m.Credit = nil
 		}
-		b.refuse(d, b.cfg.ErrNoHandler)
+		b.refuse(m, b.cfg.ErrNoHandler)
 
 	default:
 		if r := t.current.Load(); r.inline && b.spawn != nil {
-			if q := b.queues[queueKey{d.From, name}]; q == nil || q.isIdle() {
+			if q := b.queues[queueKey{m.From, name}]; q == nil || q.isIdle() {
 				b.mu.Unlock()
 				b.handled.Add(1)
-				it := item{payload: d.Payload, id: d.ID, reply: d.Reply}
-				b.call(d.From, t, &it)
-				if d.Credit != nil {
-					d.Credit.release(Cost(name, d.Payload))
+				it := item{payload: m.Payload, id: m.ID, reply: m.Reply}
+				b.call(m.From, t, &it)
+				if m.Credit != nil {
+					m.Credit.release(Cost(name, m.Payload))
 				}
 				return
 			}
 		}
-		b.queueLocked(d.From, t).push(d, owned)
+		b.queueLocked(m.From, t).push(m, owned)
 		b.mu.Unlock()
 	}
 }
@@ -329,13 +329,13 @@ func (b *Inbox) Call(from, name string, fn func()) {
 	q.unlockFilled()
 }
 
-// refuse responds with err if d is a request.
-func (b *Inbox) refuse(d Message, err error) {
+// refuse responds with err if m is a request.
+func (b *Inbox) refuse(m Message, err error) {
 	switch {
-	case d.Reply != nil:
-		d.Reply(nil, err)
-	case d.ID != 0:
-		b.cfg.Respond(d.From, d.ID, nil, err)
+	case m.Reply != nil:
+		m.Reply(nil, err)
+	case m.ID != 0:
+		b.cfg.Respond(m.From, m.ID, nil, err)
 	}
 }
 
@@ -348,7 +348,7 @@ func (b *Inbox) awaitsHandlerLocked(topic string) bool {
 }
 
 // parkLocked keeps a message until its topic gets a handler. It reports whether there was room.
-func (b *Inbox) parkLocked(topic string, d Message, owned bool) bool {
+func (b *Inbox) parkLocked(topic string, m Message, owned bool) bool {
 	p := b.parked[topic]
 	if p == nil {
 		if len(b.parked) >= maxParkedTopics {
@@ -358,17 +358,17 @@ func (b *Inbox) parkLocked(topic string, d Message, owned bool) bool {
 		b.parked[topic] = p
 	}
 
-	n := len(d.Payload) + 128
+	n := len(m.Payload) + 128
 	if p.bytes+n > maxParkedPerTopic || b.parkedBytes+n > maxParkedTotal {
 		return false
 	}
 
 	if !owned {
-		d.Payload = bytes.Clone(d.Payload)
+		m.Payload = bytes.Clone(m.Payload)
 	}
-	d.Credit = nil
-	d.parkedAt = time.Now()
-	p.items = append(p.items, d)
+	m.Credit = nil
+	m.parkedAt = time.Now()
+	p.items = append(p.items, m)
 	p.bytes += n
 	b.parkedBytes += n
 	return true
@@ -381,20 +381,20 @@ func (b *Inbox) Sweep(now time.Time) (lost []string) {
 	var drop []Message
 	for topic, p := range b.parked {
 		keep := p.items[:0]
-		for _, d := range p.items {
+		for _, m := range p.items {
 			limit := parkTimeout
-			if d.isRequest() {
+			if m.isRequest() {
 				limit = parkRequestTimeout
 			}
-			if now.Sub(d.parkedAt) < limit {
-				keep = append(keep, d)
+			if now.Sub(m.parkedAt) < limit {
+				keep = append(keep, m)
 				continue
 			}
 
-			drop = append(drop, d)
-			p.bytes -= len(d.Payload) + 128
-			b.parkedBytes -= len(d.Payload) + 128
-			if !d.isRequest() {
+			drop = append(drop, m)
+			p.bytes -= len(m.Payload) + 128
+			b.parkedBytes -= len(m.Payload) + 128
+			if !m.isRequest() {
 				b.dropped++
 				if !b.warned[topic] && len(b.warned) < maxParkedTopics {
 					b.warned[topic] = true
@@ -420,8 +420,8 @@ func (b *Inbox) Sweep(now time.Time) (lost []string) {
 
 	if len(drop) > 0 {
 		spawn(func() { // Respond may block
-			for _, d := range drop {
-				b.refuse(d, b.cfg.ErrNoHandler)
+			for _, m := range drop {
+				b.refuse(m, b.cfg.ErrNoHandler)
 			}
 		})
 	}

@@ -164,9 +164,9 @@ func (x *batch) reset() {
 }
 
 // push adds a message. owned says that the payload need not be copied.
-func (q *queue) push(d Message, owned bool) {
+func (q *queue) push(m Message, owned bool) {
 	q.mu.Lock()
-	q.fill.add(item{payload: d.Payload, id: d.ID, reply: d.Reply, credit: d.Credit}, owned)
+	q.fill.add(item{payload: m.Payload, id: m.ID, reply: m.Reply, credit: m.Credit}, owned)
 	q.unlockFilled()
 }
 

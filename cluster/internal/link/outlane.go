@@ -57,7 +57,7 @@ type outLane struct {
 
 	pace  pacing
 	busy  bool      // a granted waiter is appending its frames
-	queue []*waiter // posts that wait for their turn, oldest first
+	queue []*waiter // posts that wait to be granted, oldest first
 }
 
 // waiter is a post in postSlow. It is granted, and ready is closed, when it is first in the queue,

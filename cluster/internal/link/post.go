@@ -141,7 +141,7 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 	interrupt := p.interrupt
 	p.mu.Unlock()
 
-	// Wait for this post's turn. One that is granted despite an error must go on, because the
+	// Wait until this post is granted. One that is granted despite an error must go on, because the
 	// lane is now busy with it.
 	var err error
 	select {
@@ -169,7 +169,7 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 		p.mu.Unlock()
 	}
 
-	// Append the frames. The last one passes the turn on.
+	// Append the frames. After the last one, the next waiting post may be granted.
 	fragments := unqueuedPayload{remaining: n, parts: slices.Clone(parts)}
 	for more := true; more; {
 		p.mu.Lock()

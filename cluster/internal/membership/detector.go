@@ -9,8 +9,8 @@ import (
 const Tick = 100 * time.Millisecond
 
 const (
-	// maxTick is the most that one tick adds to a silence. If a tick comes later than that, the delay
-	// is this node's own.
+	// maxTick is the most that one tick adds to a silence. If a tick comes later than that, the
+	// delay is this node's own.
 	maxTick = 3 * Tick
 	// downPingInterval separates the pings of a member that is dead or failed.
 	downPingInterval = time.Second
@@ -19,7 +19,7 @@ const (
 // Timeouts are the steps of failure detection.
 type Timeouts struct {
 	Ping  time.Duration // silence after which a member is pinged
-	Query time.Duration // silence after which the peers are asked about the member
+	Query time.Duration // silence after which the peers are queried about the member
 	Agree time.Duration // silence that a peer must report to agree with a failure
 	Fail  time.Duration // silence after which the member is failed, if all peers agree
 	Link  time.Duration // time without a working link after which the member is failed anyway
@@ -33,12 +33,12 @@ type Activity struct {
 }
 
 // Observe advances failure detection by one tick. It returns the members to ping and, for each
-// peer, the members to ask it about.
+// peer, the members to query it about.
 //
 // To keep idle traffic independent of the cluster size, a node normally watches only its two
-// neighbors in ID order. Every partition separates some neighbors. The node that notices asks its
-// peers, and all of them then watch every member for a while.
-func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id string) Activity) (ping []string, ask map[string][]string) {
+// neighbors in ID order. Every partition separates some neighbors. The node that notices queries
+// its peers, and all of them then watch every member for a while.
+func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id string) Activity) (ping []string, queries map[string][]string) {
 	elapsed = min(elapsed, maxTick)
 	t.watchAllLeft = max(0, t.watchAllLeft-elapsed)
 	before, after := t.neighbors()
@@ -83,13 +83,13 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 	}
 
 	t.watchAll(nil)
-	ask = map[string][]string{}
+	queries = map[string][]string{}
 	for _, e := range suspects {
 		for _, peer := range t.Witnesses(e.ID) {
-			ask[peer] = append(ask[peer], e.ID)
+			queries[peer] = append(queries[peer], e.ID)
 		}
 	}
-	return ping, ask
+	return ping, queries
 }
 
 // observe advances the member's timers by one tick, and resets them if there was traffic. A member
@@ -148,7 +148,7 @@ func (t *Table) watchAll(suspects []string) {
 	}
 }
 
-// Witnesses returns the peers that can be asked about a member.
+// Witnesses returns the peers that can be queried about a member.
 func (t *Table) Witnesses(about string) (ids []string) {
 	for _, id := range t.view {
 		if o := t.members[id]; id != t.self && id != about && o.Linked && o.silence < t.Timeouts(o).Query {

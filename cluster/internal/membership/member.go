@@ -38,8 +38,9 @@ type Member struct {
 	Offset       time.Duration // its clock minus the local one
 
 	Database bool // its link goes through the database, or did when it was last up
-	// Excused is set for a member of the view with Database while this node cannot use the database,
-	// and shortly afterwards. Its silence then proves nothing, and this node may be missing its messages.
+	// Excused is set for a member of the view with Database while this node cannot use the
+	// database, and shortly afterwards. Its silence then proves nothing, and this node may be
+	// missing its messages.
 	Excused bool
 
 	First       time.Time // when it became known

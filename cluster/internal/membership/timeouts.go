@@ -10,8 +10,8 @@ import (
 const roundTripsPerLink = 8
 
 // SetRoundTrip records how long the statements of a round trip through the database take. The owner
-// calls it once for each tick. The value falls gradually, because responses are still in flight when
-// the database recovers.
+// calls it once for each tick. The value falls gradually, because responses are still in flight
+// when the database recovers.
 func (t *Table) SetRoundTrip(to func(addr string) time.Duration) {
 	for _, e := range t.members {
 		if !e.Left && !e.Forgotten {
@@ -24,8 +24,8 @@ func (t *Table) SetRoundTrip(to func(addr string) time.Duration) {
 // member is failed for that time.
 func (t *Table) SetOwnDelay(delay time.Duration) { t.ownDelay = delay }
 
-// Timeouts returns the timeouts after which this node acts against a member. If the member is behind
-// the database, each grows once the statements take more than half of it.
+// Timeouts returns the timeouts after which this node acts against a member. If the member is
+// behind the database, each grows once the statements take more than half of it.
 //
 // This node must doubt its own authority after the configured Query, because a peer may find the
 // database faster and fail it after the configured Fail.

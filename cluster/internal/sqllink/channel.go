@@ -29,22 +29,22 @@ var (
 
 // channel is this process's end of a channel. Endpoint.mu guards all its fields.
 type channel struct {
-	peer    netip.AddrPort
-	in, out int64 // the values of the channel column of the peer's rows and of this side's
-	mailbox int64 // the peer's mailbox if this side opens the channel, and 0 otherwise
-	created time.Time
-	used    time.Time     // when the last row was sent or read
-	wrote   time.Time     // when the last row was sent
-	pace    time.Duration // how long a statement takes at the peer
+	peer          netip.AddrPort
+	in, out       int64 // the values of the channel column of the peer's rows and of this side's
+	mailbox       int64 // the peer's mailbox if this side opens the channel, and 0 otherwise
+	created       time.Time
+	used          time.Time     // when the last row was sent or read
+	wrote         time.Time     // when the last row was sent
+	statementTime time.Duration // how long a statement takes at the peer
 
 	openingDue bool // the opening row has not been sent yet
 	open       bool // a row from the peer has arrived
 	pushes     bool // the last one had flagPushes
 
-	streams    map[uint64]*stream
-	nextStream uint64 // even on the side that has opened the channel, and odd on the other
-	loose      []byte // frames that belong to no stream in streams
-	urgent     bool   // the next row must not wait
+	streams     map[uint64]*stream
+	nextStream  uint64 // even on the side that has opened the channel, and odd on the other
+	looseFrames []byte // frames that belong to no stream in streams
+	urgent      bool   // the next row must not wait
 
 	sent     int64     // the number of the last row sent
 	unacked  []sentRow // the rows with frames that the peer has not acknowledged
@@ -52,7 +52,7 @@ type channel struct {
 	waiting  time.Time // the start of the current wait for the peer; zero if there is none
 
 	read, deleted int64     // the numbers of the last row read and of the last one deleted
-	owed          int       // the bytes read since the last acknowledgement
+	bytesToAck    int       // the bytes read since the last acknowledgement
 	ackBy         time.Time // when an acknowledgement is due; zero if none is
 }
 
@@ -91,7 +91,7 @@ func (c *channel) backlog() (streams, bytes int) {
 // due reports whether the channel has something to send.
 func (c *channel) due(now time.Time) bool {
 	ackIsDue := !c.ackBy.IsZero() && !now.Before(c.ackBy)
-	if c.openingDue || len(c.loose) > 0 || ackIsDue {
+	if c.openingDue || len(c.looseFrames) > 0 || ackIsDue {
 		return true
 	}
 
@@ -110,8 +110,8 @@ func (c *channel) due(now time.Time) bool {
 func (c *channel) nextRow(flags byte, share int, now time.Time) (r row, ok bool) {
 	b := encodeHeader(flags, c.read)
 	header := len(b)
-	b = append(b, c.loose...)
-	c.loose = nil
+	b = append(b, c.looseFrames...)
+	c.looseFrames = nil
 
 	if c.inFlight >= window {
 		share = 0
@@ -129,7 +129,7 @@ func (c *channel) nextRow(flags byte, share int, now time.Time) (r row, ok bool)
 	c.wrote = now
 
 	// The header acknowledges all rows that were read.
-	c.owed = 0
+	c.bytesToAck = 0
 	c.ackBy = time.Time{}
 
 	if len(b) > header {
@@ -158,7 +158,7 @@ func (c *channel) receive(e *Endpoint, r row, now time.Time) (flags byte, err er
 	c.read = r.seq
 	c.used = now
 	c.pushes = m.flags&flagPushes != 0
-	c.pace = paceOf(m.flags)
+	c.statementTime = statementTimeOf(m.flags)
 
 	// Acknowledged rows leave the window, and the wait for the others starts again.
 	for len(c.unacked) > 0 && c.unacked[0].seq <= m.ack {
@@ -174,8 +174,8 @@ func (c *channel) receive(e *Endpoint, r row, now time.Time) (flags byte, err er
 
 	// Only a row with frames needs an acknowledgement.
 	if len(m.frames) > 0 {
-		c.owed += len(r.data)
-		if c.owed >= window/4 {
+		c.bytesToAck += len(r.data)
+		if c.bytesToAck >= window/4 {
 			c.ackBy = now
 			c.urgent = true
 		} else if c.ackBy.IsZero() {
@@ -213,7 +213,7 @@ func (c *channel) handleFrame(e *Endpoint, f frame) {
 		s.endLocked(io.EOF)
 	case f.kind != frameData || s.closed:
 	case s.in.Len() > maxUnread:
-		c.loose = frame{frameClose, s.id, nil}.append(c.loose)
+		c.looseFrames = frame{frameClose, s.id, nil}.append(c.looseFrames)
 		s.endLocked(errReset)
 	default:
 		s.in.Write(f.data)

@@ -34,13 +34,14 @@
 //
 // One goroutine makes all inserts, polls and deletes (exchange.go), for all channels together.
 // Heartbeats wait for one or two polls at either end. Urgent data is inserted at once, and makes
-// both ends poll quickly for a while, unless PostgreSQL can notify them. A busy database delays each
-// hop by a few statements, so a statement takes one round trip unless it carries much data.
+// both ends poll quickly for a while, unless PostgreSQL can notify them. A busy database delays
+// each hop by a few statements, so a statement takes one round trip unless it carries much data.
 //
 // Between processes that both listen, a notification carries a copy of each row (push.go). While
-// those arrive, an idle process without a port makes one statement for each heartbeat (schedule.go).
-// A process that has been quiet may then make a few inserts without the usual pause between them.
-// A process listens on a pgx connection of its pool (notify.go), or with a Listener (listener.go).
+// those arrive, an idle process without a port makes one statement for each heartbeat
+// (schedule.go). A process that has been quiet may then make a few inserts without the usual pause
+// between them. A process listens on a pgx connection of its pool (notify.go), or with a Listener
+// (listener.go).
 //
 // # Locks
 //

@@ -18,8 +18,8 @@ const (
 	sweepInterval  = 30 * time.Second
 	// maxRowAge is far longer than a process that reads the table needs to delete a row.
 	maxRowAge = time.Minute
-	// maxVacuumBytes is how much a process writes to PostgreSQL between two vacuums, unless a quarter
-	// of the limit is less.
+	// maxVacuumBytes is how much a process writes to PostgreSQL between two vacuums, unless a
+	// quarter of the limit is less.
 	maxVacuumBytes = 64 << 20
 	// retryInterval separates the measurements of a table that is too large.
 	retryInterval = 5 * time.Second

@@ -49,12 +49,16 @@ const (
 	flagPushes               // the sender accepts pushes, and pushes every row to a peer that does too
 )
 
-// The upper half of the flags is the number of bits in the milliseconds that the sender's
-// statements take. Release 0.1.1 leaves it 0.
-func paceFlags(pace time.Duration) byte { return byte(bits.Len64(uint64(pace.Milliseconds()))) << 4 }
+// statementTimeFlags returns the upper half of the flags, which is the number of bits in the
+// milliseconds that the sender's statements take. Release 0.1.1 leaves it 0.
+func statementTimeFlags(d time.Duration) byte {
+	return byte(bits.Len64(uint64(d.Milliseconds()))) << 4
+}
 
-// paceOf reverses paceFlags, rounding down.
-func paceOf(flags byte) time.Duration { return time.Duration(1<<(flags>>4)/2) * time.Millisecond }
+// statementTimeOf reverses statementTimeFlags, rounding down.
+func statementTimeOf(flags byte) time.Duration {
+	return time.Duration(1<<(flags>>4)/2) * time.Millisecond
+}
 
 const (
 	frameOpen = iota

@@ -32,16 +32,16 @@ func (t *table) reserve(ctx context.Context) (release func()) {
 	return release
 }
 
-// session runs the statements of the exchange loop. It uses the connection for heartbeats, so that
-// an application that uses up its pool does not cut the node off from its peers.
-type session struct {
+// exchangeConn runs the statements of the exchange loop. It uses the connection for heartbeats, so
+// that an application that uses up its pool does not cut the node off from its peers.
+type exchangeConn struct {
 	table *table
 	share *connbudget.Share // nil before the first statement, and if none is kept
 }
 
 // run executes a statement within statementTimeout. On SQLite, and on a pool that does not report
 // its size, it borrows a connection for each statement.
-func (s *session) run(ctx context.Context, st *statement) (rows []row, err error) {
+func (s *exchangeConn) run(ctx context.Context, st *statement) (rows []row, err error) {
 	t := s.table
 	if t.dialect == dialect.SQLite || !connbudget.Sized(t.db) {
 		return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) ([]row, error) {
@@ -79,7 +79,7 @@ func (t *table) connect(ctx context.Context) (*sql.Conn, error) {
 	return connbudget.Connect(ctx, t.db)
 }
 
-func (s *session) close() {
+func (s *exchangeConn) close() {
 	if s.share != nil {
 		s.share.Close()
 	}

@@ -11,18 +11,19 @@ import (
 const cancelGrace = 100 * time.Millisecond
 
 // wait reports whether done is closed before ctx ends. All waiting for a driver goes through it,
-// because lib/pq ignores a context while its server is silent, and SQLite while it waits for a lock.
-// If patient is set, cancelGrace also follows a deadline.
-func wait(ctx context.Context, done <-chan struct{}, patient bool) bool {
+// because lib/pq ignores a context while its server is silent, and SQLite while it waits for a
+// lock. If graceAtDeadline is set, cancelGrace also follows a deadline.
+func wait(ctx context.Context, done <-chan struct{}, graceAtDeadline bool) bool {
 	select {
 	case <-done:
 		return true
 	case <-ctx.Done():
 	}
 
-	if !patient && ctx.Err() == context.DeadlineExceeded {
+	if !graceAtDeadline && ctx.Err() == context.DeadlineExceeded {
 		return closed(done)
 	}
+
 	select {
 	case <-done:
 		return true
@@ -59,7 +60,8 @@ func Connect(ctx context.Context, db DB) (*sql.Conn, error) {
 	return await(ctx, db.Conn, (*sql.Conn).Close)
 }
 
-// await passes a result that comes too late to undo, unless that is nil.
+// await calls fn in a goroutine, and waits for it until ctx ends. It passes a result that comes too
+// late to undo, unless that is nil.
 func await[T any](ctx context.Context, fn func(context.Context) (T, error), undo func(T) error) (T, error) {
 	var value, none T
 	var err error

@@ -29,7 +29,7 @@ type Conn struct {
 	*sql.Conn
 	// Number identifies the connection. One that left the pool later has a higher number.
 	Number uint64
-	// Reused is set if the lane has had the connection since an earlier call.
+	// Reused is set if the heartbeat pool has had the connection since an earlier call.
 	Reused bool
 	// NoPark closes the connection as soon as a statement is late, which frees its session's locks.
 	NoPark bool
@@ -37,18 +37,18 @@ type Conn struct {
 	// receives the connection, on another goroutine, if that was parked and can serve again.
 	Home func(*Conn)
 
-	pool       Pool
-	budget     *budget
-	socket     io.Closer // see socketOf
-	turn       *turn     // nil unless the connection has passed the gate
-	generation uint64
-	inLane     bool
-	takenAt    time.Time
-	retired    bool // guarded by mu; see budget.replace
+	pool            Pool
+	budget          *budget
+	socket          io.Closer // see socketOf
+	permit          *permit   // nil unless the connection has passed the gate
+	generation      uint64
+	inHeartbeatPool bool
+	takenAt         time.Time
+	retired         bool // guarded by mu; see budget.replace
 
 	used   bool  // a statement has been sent since the connection was taken
 	unsent bool  // the first statement found the connection closed
-	dirty  bool  // a cleanup has failed, or see Spoil
+	dirty  bool  // the session must be closed: a cleanup has failed, or Spoil was called
 	late   *call // the statement that its caller has given up, if any
 
 	// See NoteBorrowing.
@@ -132,6 +132,7 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 		return k.failure
 	}
 
+	// Pool.try repeats the work on another connection if its first statement has certainly not run.
 	if first && k.err != nil {
 		neverStarted := dialect.NotStarted(k.err) && !dialect.PoolerLostServer(k.err)
 		// The driver tests a connection as it leaves the pool, so only a reused one holds a notice.
@@ -142,10 +143,13 @@ func (c *Conn) run(ctx context.Context, k *call, fn func(context.Context) error)
 	return k.err
 }
 
-// giveUp parks the connection of a late call, unless closing it costs nothing. Closing costs a
-// reserved connection its place in a full pool, and leaves a session waiting on MySQL or a client in a
-// pooler. Without a Share, nothing would free a parked connection before a pgxpool is closed. The
-// program's own calls have no bound, so they would fill its pool if PostgreSQL parked them too.
+// giveUp parks the connection of a late call, unless closing it costs nothing.
+//
+// Closing costs a reserved connection its place in a full pool. It also leaves a session waiting on
+// MySQL, or a client in a pooler. The pooler is a reason only for background statements, and only
+// while the pool has a Share. Without a Share, nothing would free a parked connection before a
+// pgxpool is closed. The program's own calls have no bound, so they would fill its pool if
+// PostgreSQL parked them too.
 func (c *Conn) giveUp(ctx context.Context, k *call) {
 	c.late = k
 	k.failure = c.budget.lateError(ctx)
@@ -153,6 +157,7 @@ func (c *Conn) giveUp(ctx context.Context, k *call) {
 	timedOut := ctx.Err() != context.Canceled
 	clientMayStay := c.pool.Governs(ctx) && c.budget.attended()
 	sessionWouldStay := timedOut && (c.pool.Dialect == dialect.MySQL || clientMayStay)
+
 	switch {
 	case c.NoPark || c.pool.Dialect == dialect.SQLite:
 		c.abort(k)
@@ -166,18 +171,19 @@ func (c *Conn) giveUp(ctx context.Context, k *call) {
 	}
 }
 
-// reserved reports whether c serves a reservation. A statement can outlast the last Share of its lane.
+// reserved reports whether c serves a reservation. A statement can outlast the last Share of its
+// heartbeat pool, and then serves none.
 func (c *Conn) reserved() bool {
 	mu.Lock()
 	defer mu.Unlock()
-	servesLane := c.inLane && c.budget.shares > 0
-	return c.Home != nil || servesLane
+	servesHeartbeats := c.inHeartbeatPool && c.budget.shares > 0
+	return c.Home != nil || servesHeartbeats
 }
 
 // abort makes the driver end a late call.
 func (c *Conn) abort(k *call) {
 	k.cancel()
-	c.turn.endAfterAbort()
+	c.permit.endAfterAbort()
 	if c.socket != nil {
 		sever(c.socket)
 	}
@@ -201,6 +207,7 @@ func (c *Conn) Cleanup(ctx context.Context, fn func(context.Context, *sql.Conn) 
 	c.cleanup(ctx, c.newCall(ctx, ""), func(ctx context.Context) error { return fn(ctx, c.Conn) })
 }
 
+// cleanup is Cleanup with a given call. A transaction passes one with the context of its BEGIN.
 func (c *Conn) cleanup(ctx context.Context, k *call, fn func(context.Context) error) {
 	if c.late != nil {
 		c.late.cleanups = append(c.late.cleanups, fn)
@@ -211,12 +218,15 @@ func (c *Conn) cleanup(ctx context.Context, k *call, fn func(context.Context) er
 	defer cancel()
 	err := c.run(ctx, k, fn)
 	if c.late != nil {
+		// The cleanup itself is late. settle then takes its result like that of any other.
 		k.cleanups = append(k.cleanups, func(context.Context) error { return k.err })
 	} else if err != nil {
 		c.dirty = true
 	}
 }
 
+// cleanupDeadline returns the deadline of ctx, or else the end of cleanupTimeout if that is later
+// or ctx has ended.
 func cleanupDeadline(ctx context.Context) time.Time {
 	earliest := time.Now().Add(cleanupTimeout)
 	if deadline, _ := ctx.Deadline(); ctx.Err() == nil && deadline.After(earliest) {
@@ -235,10 +245,12 @@ func (c *Conn) End(err error) {
 	}
 }
 
+// survives reports whether the connection is still good after its user's work has returned err.
 func (c *Conn) survives(err error) bool {
 	if c.pool.Dialect == dialect.SQLite {
 		return !errors.Is(err, driver.ErrBadConn) && !errors.Is(err, sql.ErrConnDone)
 	}
+
 	// The driver never sees the caller's context, so these two come from run, which sent nothing.
 	return Survives(err) || err == context.DeadlineExceeded || err == context.Canceled
 }
@@ -250,9 +262,9 @@ func (c *Conn) Release() {
 	case c.late != nil:
 		go c.settle()
 	case c.dirty:
-		c.leaveLane()
+		c.leaveHeartbeatPool()
 		Discard(c.Conn)
-		c.turn.end()
+		c.permit.end()
 		c.budget.unref()
 	default:
 		c.Reused = true
@@ -276,7 +288,8 @@ func (c *Conn) settle() {
 
 	ctx := k.ctx
 	sqlite := c.pool.Dialect == dialect.SQLite
-	if sqlite { // Its connections outlive a cancellation, and closing one can lose a database in memory.
+	if sqlite {
+		// Its connections outlive a cancellation, and closing one can lose a database in memory.
 		ctx = context.WithoutCancel(ctx)
 	}
 	for _, cleanup := range k.cleanups {
@@ -310,6 +323,6 @@ func (c *Conn) close() {
 	} else {
 		_ = c.Conn.Close()
 	}
-	c.turn.end()
+	c.permit.end()
 	c.budget.unref()
 }

@@ -23,9 +23,9 @@ var (
 type budget struct {
 	key      any
 	refs     int
-	reserved int // the connections that may stay checked out, including the lane's slots
+	reserved int // the connections that may stay checked out, including the heartbeat pool's slots
 	gate
-	lane
+	heartbeatPool
 	parking
 }
 
@@ -113,9 +113,13 @@ func statedSize(db any) int {
 // that would leave no connection for other work. It calls Measure, and otherwise opens none.
 func Reserve(db any) (release func(), err error) {
 	b := budgetOf(db)
+
+	// A hidden limit must have room for the existing reservations, this one and two more
+	// connections. Other reservations can be made during a measurement, so the number is computed
+	// again after each.
 	for {
 		mu.Lock()
-		want := max(ample, b.reserved+3)
+		want := max(ampleSize, b.reserved+3)
 		mu.Unlock()
 		if !measure(context.Background(), db, want) {
 			break
@@ -133,27 +137,31 @@ func Reserve(db any) (release func(), err error) {
 	return sync.OnceFunc(func() {
 		mu.Lock()
 		defer mu.Unlock()
+
 		b.reserved--
 		if b.reserved == b.slots {
-			b.abortHomelessLocked()
+			// Only the heartbeat pool's reservations are left.
+			b.abortParkedHomesLocked()
 		}
 		b.unrefLocked()
 	}), nil
 }
 
 // reserveLocked counts a reservation if that leaves one connection of the stated limit, and two of
-// a hidden one. The program has not chosen that with the library in mind, and one transaction or
-// listener must not stop all its queries.
+// a hidden one. The program has not chosen a hidden limit with the library in mind, and one
+// transaction or listener must not stop all its queries.
 func (b *budget) reserveLocked(stated int) error {
 	n := b.reserved + 1
 	h := hiddenLimitLocked(b.key)
+
 	switch {
 	case stated > 0 && n >= stated:
 		return fmt.Errorf("the connection pool is too small: MaxOpenConns is %d, and reserving "+
 			"%d for leases and heartbeats would leave no connection for queries", stated, n)
 	case h.size > 0 && h.size != stated && n+2 > h.size:
+		// The pool may only have been busy when it was measured.
 		if h.running == nil && time.Now().After(h.retryAt) {
-			h.startLocked(b.key.(*sql.DB), max(ample, n+2))
+			h.startLocked(b.key.(*sql.DB), max(ampleSize, n+2))
 		}
 		return fmt.Errorf("the connection pool is too small: it gave only %d connections at once, "+
 			"which leaves too few for both heartbeats and queries; for a pgxpool, raise pool_max_conns", h.size)

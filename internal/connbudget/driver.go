@@ -35,6 +35,7 @@ func innermost(conn any) any {
 	if wrapper.Kind() != reflect.Struct {
 		return conn
 	}
+
 	field, ok := wrapper.Type().FieldByName("Conn")
 	if !ok || !field.Anonymous || field.Type != reflect.TypeFor[driver.Conn]() {
 		return conn

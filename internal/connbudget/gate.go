@@ -28,81 +28,87 @@ const (
 
 // A gate decides when the background statements of one pool may borrow a connection. mu guards it.
 type gate struct {
-	queue    []*turn // in the order of admission
-	admitted []*turn
+	queue    []*permit // in the order of admission
+	admitted []*permit
 }
 
-// A turn is the passage of one statement or transaction through a gate. mu guards its flags.
-type turn struct {
+// A permit is the place of one statement or transaction at a gate, from when it joins the queue
+// until its connection is given back. mu guards its flags.
+type permit struct {
 	budget *budget
 	part   any
 	class  class
 	scope  scope
 	ready  chan struct{} // closed at the admission
-	aging  *time.Timer
+	aging  *time.Timer   // sets overdue
 
-	overdue   bool // overdueAfter has passed since it joined the queue
-	impatient bool // it no longer waits for other parts
-	starved   bool // it has waited for the pool for maxPoolWait
-	connected bool
-	ended     bool
+	overdue       bool // overdueAfter has passed since it joined the queue
+	bypassesPolls bool // it no longer waits for other parts
+	starved       bool // it has waited for the pool for maxPoolWait
+	connected     bool // it has a connection
+	ended         bool
 }
 
-// awaitTurn waits until the gate admits the background work of ctx. The caller must end the turn,
-// which is nil for work that needs none.
-func (p Pool) awaitTurn(ctx context.Context) (*turn, error) {
+// awaitPermit waits until the gate admits the background work of ctx. The caller must end the
+// permit, which is nil for work that needs none.
+func (p Pool) awaitPermit(ctx context.Context) (*permit, error) {
 	forProgram := onProgramPool(ctx) && !IsHousekeeping(ctx)
 	if forProgram || !p.Governs(ctx) {
 		return nil, nil
 	}
 
-	t := p.ref().enqueue(p.Part, classOf(ctx), scopeOf(ctx))
-	if closed(t.ready) {
-		return t, nil
+	pm := p.ref().enqueue(p.Part, classOf(ctx), scopeOf(ctx))
+	if closed(pm.ready) {
+		return pm, nil
 	}
 
-	if t.class.urgent() {
-		defer t.setAfter(maxUrgentWait, &t.impatient).Stop()
+	// Only the wait for other parts ends early. The bounds of the statement's own part still apply.
+	if pm.class.urgent() {
+		defer pm.setAfter(maxUrgentWait, &pm.bypassesPolls).Stop()
 	} else if deadline, ok := ctx.Deadline(); ok {
-		defer t.setAfter(time.Until(deadline)/2, &t.impatient).Stop()
+		defer pm.setAfter(time.Until(deadline)/2, &pm.bypassesPolls).Stop()
 	}
 
 	select {
-	case <-t.ready:
-		return t, nil
+	case <-pm.ready:
+		return pm, nil
 	case <-ctx.Done():
 	}
 
-	defer t.end()
+	defer pm.end()
 	if ctx.Err() == context.DeadlineExceeded {
-		t.budget.scheduleProbe(p) // The next error can then name the cause.
+		pm.budget.scheduleProbe(p) // The next error can then name the cause.
 	}
-	return nil, t.budget.lateError(ctx)
+	return nil, pm.budget.lateError(ctx)
 }
 
-// borrowInTurn is borrow behind the gate. The turn ends when the connection is given back.
-func (p Pool) borrowInTurn(ctx context.Context) (*Conn, error) {
+// borrowWithPermit is like borrow, but first waits at the gate. The permit ends when the connection
+// is given back.
+func (p Pool) borrowWithPermit(ctx context.Context) (*Conn, error) {
 	for {
-		t, err := p.awaitTurn(ctx)
+		pm, err := p.awaitPermit(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if t == nil {
+		if pm == nil {
 			return p.borrow(ctx)
 		}
 
-		starving := t.setAfter(cpulag.Extend(maxPoolWait), &t.starved)
+		starving := pm.setAfter(cpulag.Extend(maxPoolWait), &pm.starved)
 		c, err := p.borrow(ctx)
 		starving.Stop()
 		if err != nil {
-			t.end()
+			pm.end()
 			return nil, err
 		}
 
-		c.turn = t
-		if t.connect() {
+		c.permit = pm
+		if pm.connect() {
 			return c, nil
 		}
+
+		// The part has used up its bound while this statement waited for the pool, so the statement
+		// joins the queue again.
 		c.Release()
 	}
 }
@@ -110,43 +116,43 @@ func (p Pool) borrowInTurn(ctx context.Context) (*Conn, error) {
 // Admit waits at the gate for background work that takes its own connection, as from a Wrapped DB.
 // The caller calls done when it has returned the connection.
 func (p Pool) Admit(ctx context.Context) (done func(), err error) {
-	t, err := p.awaitTurn(ctx)
+	pm, err := p.awaitPermit(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	stop := context.AfterFunc(ctx, t.endAfterAbort)
+	stop := context.AfterFunc(ctx, pm.endAfterAbort)
 	return func() {
 		stop()
-		t.end()
+		pm.end()
 	}, nil
 }
 
-// enqueue returns a new turn, which takes over the caller's reference to b.
-func (b *budget) enqueue(part any, class class, scope scope) *turn {
-	t := &turn{budget: b, part: part, class: class, scope: scope, ready: make(chan struct{})}
-	t.aging = t.setAfter(overdueAfter, &t.overdue)
+// enqueue returns a new permit, which takes over the caller's reference to b.
+func (b *budget) enqueue(part any, class class, scope scope) *permit {
+	pm := &permit{budget: b, part: part, class: class, scope: scope, ready: make(chan struct{})}
+	pm.aging = pm.setAfter(overdueAfter, &pm.overdue)
 
 	mu.Lock()
 	defer mu.Unlock()
 	if class == urgentPoll {
-		b.queue = slices.Insert(b.queue, 0, t)
+		b.queue = slices.Insert(b.queue, 0, pm)
 	} else {
-		b.queue = append(b.queue, t)
+		b.queue = append(b.queue, pm)
 	}
 	b.admitLocked()
-	return t
+	return pm
 }
 
-// admitLocked admits every turn of the queue for which there is room.
+// admitLocked admits every permit of the queue for which there is room.
 func (g *gate) admitLocked() {
 	waiting := g.queue[:0]
-	for _, t := range g.queue {
-		if g.partHasRoomLocked(t) && g.pollsHaveRoomLocked(t) {
-			g.admitted = append(g.admitted, t)
-			close(t.ready)
+	for _, pm := range g.queue {
+		if g.partHasRoomLocked(pm) && g.pollsHaveRoomLocked(pm) {
+			g.admitted = append(g.admitted, pm)
+			close(pm.ready)
 		} else {
-			waiting = append(waiting, t)
+			waiting = append(waiting, pm)
 		}
 	}
 
@@ -155,17 +161,17 @@ func (g *gate) admitLocked() {
 }
 
 // partHasRoomLocked applies maxPerPart and maxWithSideWork. A part runs one sweep at a time, and
-// one transaction of mixed work.
-func (g *gate) partHasRoomLocked(t *turn) bool {
+// one transaction of mixed work, which counts as both main and side work.
+func (g *gate) partHasRoomLocked(pm *permit) bool {
 	var all, main, side int
 	for _, other := range g.admitted {
 		waitsForPool := other.starved && !other.connected
-		if other == t || other.part != t.part || waitsForPool {
+		if other == pm || other.part != pm.part || waitsForPool {
 			continue
 		}
 
-		bothSweep := t.class == sweep && other.class == sweep
-		bothMixed := t.scope == mixedWork && other.scope == mixedWork
+		bothSweep := pm.class == sweep && other.class == sweep
+		bothMixed := pm.scope == mixedWork && other.scope == mixedWork
 		if bothSweep || bothMixed {
 			return false
 		}
@@ -179,17 +185,18 @@ func (g *gate) partHasRoomLocked(t *turn) bool {
 		}
 	}
 
-	if t.scope != mainWork && side >= maxPerPart {
+	if pm.scope != mainWork && side >= maxPerPart {
 		return false
 	}
+
 	// Side work waits for the main work too, so that it adds nothing once that is blocked.
 	return main < maxPerPart && all < maxWithSideWork
 }
 
 // pollsHaveRoomLocked applies maxPolls. While a statement is overdue, all other housekeeping shares
 // one connection instead, so that a locked table adds little to what the library takes.
-func (g *gate) pollsHaveRoomLocked(t *turn) bool {
-	if t.class == work || t.impatient {
+func (g *gate) pollsHaveRoomLocked(pm *permit) bool {
+	if pm.class == work || pm.bypassesPolls {
 		return true
 	}
 
@@ -208,54 +215,55 @@ func (g *gate) pollsHaveRoomLocked(t *turn) bool {
 	if overdue > 0 {
 		return immediates+polls == 0
 	}
-	return t.class == immediate || polls < maxPolls
+	return pm.class == immediate || polls < maxPolls
 }
 
-// setAfter sets one of the turn's flags after a delay, each of which can make room at the gate.
-func (t *turn) setAfter(delay time.Duration, flag *bool) *time.Timer {
+// setAfter sets one of the permit's flags after a delay. Each flag can make room at the gate.
+func (pm *permit) setAfter(delay time.Duration, flag *bool) *time.Timer {
 	return time.AfterFunc(delay, func() {
 		mu.Lock()
 		defer mu.Unlock()
 		*flag = true
-		t.budget.admitLocked()
+		pm.budget.admitLocked()
 	})
 }
 
-// connect records that t has a connection. It returns false if other statements of the part have
-// taken its place while it was starved.
-func (t *turn) connect() bool {
+// connect records that the permit has a connection. It returns false if other statements of the
+// part have taken its place while it was starved.
+func (pm *permit) connect() bool {
 	mu.Lock()
 	defer mu.Unlock()
-	t.connected = t.budget.partHasRoomLocked(t)
-	return t.connected
+	pm.connected = pm.budget.partHasRoomLocked(pm)
+	return pm.connected
 }
 
-// end makes room for the next turn. It may be called repeatedly, and on nil.
-func (t *turn) end() {
-	if t == nil {
+// end makes room for the next permit. It may be called repeatedly, and on nil.
+func (pm *permit) end() {
+	if pm == nil {
 		return
 	}
-	t.aging.Stop()
+	pm.aging.Stop()
 
 	mu.Lock()
 	defer mu.Unlock()
-	if t.ended {
+	if pm.ended {
 		return
 	}
-	t.ended = true
+	pm.ended = true
 
-	b := t.budget
-	isThis := func(other *turn) bool { return other == t }
+	b := pm.budget
+	isThis := func(other *permit) bool { return other == pm }
 	b.queue = slices.DeleteFunc(b.queue, isThis)
 	b.admitted = slices.DeleteFunc(b.admitted, isThis)
 	b.admitLocked()
 	b.unrefLocked()
 }
 
-// endAfterAbort ends the turn of a canceled statement even if that never returns, as with a silent
-// lib/pq connection below a wrapper that hides it. Two of those must not stop their part for good.
-func (t *turn) endAfterAbort() {
-	if t != nil {
-		time.AfterFunc(2*severAfter, t.end)
+// endAfterAbort ends the permit of a canceled statement even if that never returns, as with a
+// silent lib/pq connection below a wrapper that hides it. Two of those must not stop their part for
+// good.
+func (pm *permit) endAfterAbort() {
+	if pm != nil {
+		time.AfterFunc(2*severAfter, pm.end)
 	}
 }

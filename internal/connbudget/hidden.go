@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// ample is the size up to which a pool is measured at first. All parts together fit in it.
-	ample = 8
+	// ampleSize is the size up to which a pool is measured at first. All parts together fit in it.
+	ampleSize = 8
 	// firstWait is how long a connection may take before the pool is suspected to be full. It takes
 	// fullRounds such waits in a row, each twice as long as the last, to confirm that.
 	firstWait, fullRounds = 50 * time.Millisecond, 4
@@ -58,7 +58,7 @@ func hiddenLimitLocked(db any) *hiddenLimit {
 // Measure finds a limit that db hides, for Size and Reserve. That takes most of a second, once, if
 // the limit is small. Connections that stay in use meanwhile are not counted, so call it early and
 // without holding one. If ctx ends first, the measurement continues in the background.
-func Measure(ctx context.Context, db any) { measure(ctx, db, ample) }
+func Measure(ctx context.Context, db any) { measure(ctx, db, ampleSize) }
 
 // measure finds out whether db has want connections, and reports whether it has learned of more.
 func measure(ctx context.Context, db any, want int) (grew bool) {
@@ -86,7 +86,7 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 
 	switch {
 	case h.running != nil:
-	case h.size == 0 && stats.Idle > 0:
+	case h.size == 0 && stats.Idle > 0: // A *sql.DB that hides a limit keeps no idle connection.
 		h.settled = true
 	case stated == 0 || stats.InUse < stated:
 		h.startLocked(pool, want)
@@ -118,6 +118,7 @@ func (h *hiddenLimit) startLocked(pool *sql.DB, want int) {
 	go h.run(pool, want)
 }
 
+// run measures the pool up to want connections, and records the result.
 func (h *hiddenLimit) run(pool *sql.DB, want int) {
 	size := 0
 	keeps, err := keepsIdle(pool)
@@ -196,6 +197,7 @@ func count(pool *sql.DB, want int) (most int, err error) {
 			wait += time.Since(began)
 			rounds++
 		}
+
 		if got.err != nil {
 			return most, got.err
 		}

@@ -5,21 +5,21 @@ import (
 )
 
 const (
-	// linger is how long a lane keeps a connection that it has not needed.
+	// linger is how long a heartbeat pool keeps a connection that it has not needed.
 	linger = 5 * time.Second
-	// maxKept bounds the connections of a lane.
+	// maxKept bounds the connections of a heartbeat pool.
 	maxKept = 64
-	// minSpareSize is the smallest pool of which a lane keeps more than one connection.
+	// minSpareSize is the smallest pool of which a heartbeat pool keeps more than one connection.
 	minSpareSize = 6
 )
 
-// A lane holds the connections on which all parts renew their leases and send their heartbeats, so
-// that those wait for neither polls nor the application. One connection is usually enough. The lane
-// takes more from the pool while statements are slow or blocked. A pool with a limit may have none
-// at that moment, so spare ones are kept if it is large enough.
+// A heartbeatPool holds the connections on which all parts renew their leases and send their
+// heartbeats, so that those wait for neither polls nor the application. One connection is usually
+// enough. It takes more from the pool while statements are slow or blocked. A pool with a limit may
+// have none at that moment, so spare ones are kept if that pool is large enough.
 //
 // Parts use it through a Share. mu guards all fields but idle.
-type lane struct {
+type heartbeatPool struct {
 	idle     chan *Conn
 	shares   int
 	urgent   *Share    // see Share.SetUrgent
@@ -31,28 +31,34 @@ type lane struct {
 	failedAt time.Time // when a request to the pool last failed
 }
 
-// maxSlots leaves a connection for the links and the jobs while a locked table blocks all electors.
-func (l *lane) maxSlots() int { return min(l.shares, max(2, l.shares-1), maxKept) }
+// maxSlots returns the most slots that the Shares may reserve. That leaves a connection for the
+// links and the jobs while a locked table blocks all electors.
+func (h *heartbeatPool) maxSlots() int { return min(h.shares, max(2, h.shares-1), maxKept) }
 
-// offer makes c idle, or returns it to the pool if the lane does not need it.
+// offer makes c idle, or returns it to the pool if the heartbeat pool does not need it.
 func (c *Conn) offer() {
-	if !c.inLane || !c.budget.keep(c, Size(c.pool.DB)) {
+	if !c.inHeartbeatPool || !c.budget.keep(c, Size(c.pool.DB)) {
 		c.close()
 	}
 }
 
+// keep makes c idle and returns true if the heartbeat pool needs it. size is the result of Size.
 func (b *budget) keep(c *Conn, size int) bool {
 	mu.Lock()
 	defer mu.Unlock()
+
 	if c.Reused && time.Since(c.takenAt) > maxQueued {
 		b.neededAt = time.Now()
 	}
 
+	// A connection beyond the slots stays for a while, because giving it back while the database is
+	// slow causes a new login a few seconds later. That must leave half of the pool to others.
 	extra := b.kept - b.slots
 	leavesHalf := size == 0 || 2*(b.reserved+extra) <= size
 	lingers := time.Since(b.neededAt) < linger && (leavesHalf || b.displacedLocked(c, size))
 
-	// The pool's last connection serves one statement, so that the application gets its turn.
+	// A waiting Share gets the connection too. The pool's last connection serves only one
+	// statement, or Shares that always wait would never leave the application one.
 	mayServe := !c.Reused || size == 0 || b.reserved+extra < size
 	awaited := b.waiting > len(b.idle) && mayServe
 
@@ -61,13 +67,14 @@ func (b *budget) keep(c *Conn, size int) bool {
 		b.idle <- c
 		return true
 	}
+
 	b.kept--
 	return false
 }
 
-// leaveLane records that c is about to be closed.
-func (c *Conn) leaveLane() {
-	if c.inLane {
+// leaveHeartbeatPool records that c is about to be closed.
+func (c *Conn) leaveHeartbeatPool() {
+	if c.inHeartbeatPool {
 		mu.Lock()
 		defer mu.Unlock()
 		c.budget.kept--

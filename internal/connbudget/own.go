@@ -6,14 +6,14 @@ import (
 	"github.com/nines-go/nines/internal/cpulag"
 )
 
-// crowded is a variable for the tests.
+// crowded reports whether the process is in a CPU peak. It is a variable for the tests.
 var crowded = cpulag.Crowded
 
-// KeepOwn lets Do keep a connection for s alone, whenever the lane has a spare one. The other parts
-// then have no spare, so it suits only a pool that the application cannot fill.
+// KeepOwn lets Do keep a connection for s alone, whenever the heartbeat pool has a spare one. The
+// other parts then have no spare, so it suits only a pool that the application cannot fill.
 //
 // It is for a part whose statements go on while the commits of all others wait, as for a missing
-// standby. Those would otherwise take the whole lane and the rest of the pool.
+// standby. Those would otherwise take the whole heartbeat pool and the rest of the pool.
 func (s *Share) KeepOwn() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -39,7 +39,8 @@ func (s *Share) SetUrgent(urgent bool) {
 	}
 }
 
-// reclaim returns the connection of the urgent Share to a lane that has no other, except in a peak.
+// reclaim returns the connection of the urgent Share to a heartbeat pool that has no idle one,
+// except in a CPU peak.
 func (b *budget) reclaim() {
 	mu.Lock()
 	urgent := b.urgent
@@ -55,12 +56,13 @@ func (b *budget) reclaimableLocked() bool {
 	return b.urgent != nil && b.urgent.own != nil && !crowded()
 }
 
-// displacedLocked reports whether the lane needs c because a peak has given its slots to the links and
-// the urgent Share. An elector would otherwise queue at a full pool for each renewal.
+// displacedLocked reports whether the heartbeat pool needs c because a CPU peak has given its slots
+// to the links and the urgent Share. An elector would otherwise queue at a full pool for each
+// renewal.
 func (b *budget) displacedLocked(c *Conn, size int) bool {
 	const forOtherWork = 2
-	fits := b.kept == b.slots+1 && b.reserved+1+forOtherWork <= size
-	if !fits || b.urgent == nil || !IsBackgroundPool(c.pool.DB) {
+	hasRoom := b.kept == b.slots+1 && b.reserved+1+forOtherWork <= size
+	if !hasRoom || b.urgent == nil || !IsBackgroundPool(c.pool.DB) {
 		return false
 	}
 	return crowded() || cpulag.Delay() >= cpulag.Noticeable
@@ -75,13 +77,14 @@ func (s *Share) retain(c *Conn) bool {
 	b := s.budget
 	urgent := b.urgent == s && (b.waiting == 0 || crowded())
 	wanted := (s.wantsOwn || urgent) && s.own == nil && s.ctx.Err() == nil
-	fit := c.inLane && c.Usable() && !c.retired
+	reusable := c.inHeartbeatPool && c.Usable() && !c.retired
+
 	// A slot stays empty while the server refuses connections. The others must then share this one,
 	// unless their own are parked.
 	othersHaveNone := b.waiting > 0 && b.kept < 2 && len(b.parked) == 0
 	canGrow := urgent && size == 0 && cpulag.Delay() >= cpulag.Starved
 	hasSpare := b.slots >= 2 && !othersHaveNone
-	if !wanted || !fit || !(hasSpare || canGrow) {
+	if !wanted || !reusable || !(hasSpare || canGrow) {
 		return false
 	}
 

@@ -48,7 +48,8 @@ type parked struct {
 	call *call
 	task task
 	sent time.Time // the result of Conn.sentAt when the call became late
-	// reservation tells the lane's connections from those with a Home. It is "" for a borrowed one.
+	// reservation is "lane" for a connection of the heartbeat pool, "home" for one with a Home, and
+	// "" for a borrowed one.
 	reservation string
 
 	running bool      // the server was running the statement when it last responded to a probe
@@ -75,11 +76,13 @@ func (b *budget) attended() bool {
 	return b.shares > 0
 }
 
-// park records a late call. A connection of the lane leaves that, so that it gets a replacement.
+// park records a late call. A connection of the heartbeat pool no longer counts as kept, so that it
+// gets a replacement.
 func (b *budget) park(c *Conn, k *call, t task) *parked {
 	p := &parked{conn: c, call: k, task: t, sent: c.sentAt(k), since: time.Now()}
+
 	mu.Lock()
-	if c.inLane {
+	if c.inHeartbeatPool {
 		p.reservation = "lane"
 		b.kept--
 	} else if c.Home != nil {
@@ -96,11 +99,13 @@ func (b *budget) park(c *Conn, k *call, t task) *parked {
 func (b *budget) unpark(p *parked) (intact bool) {
 	mu.Lock()
 	defer mu.Unlock()
+
 	if dialect.Is(p.call.err, dialect.LockTimeout) {
 		b.cause = causeLock
 		b.causeAt = time.Now()
 	}
-	if p.conn.inLane {
+
+	if p.conn.inHeartbeatPool {
 		b.kept++
 	}
 	return b.removeLocked(p)
@@ -115,14 +120,15 @@ func (b *budget) abortLocked(p *parked) bool {
 	return true
 }
 
-// abortHomelessLocked closes the connections that were parked for a Home, once no reservation but
-// the lane's is left. The Close method of a pgxpool would wait for them. On MySQL they stay, like
-// borrowed ones.
-func (b *budget) abortHomelessLocked() {
+// abortParkedHomesLocked closes the connections that were parked for a Home, once only the
+// heartbeat pool's reservations are left. The Close method of a pgxpool would wait for them. On
+// MySQL they stay, like borrowed ones.
+func (b *budget) abortParkedHomesLocked() {
 	for _, p := range slices.Clone(b.parked) {
 		if p.reservation != "home" {
 			continue
 		}
+
 		p.reservation = ""
 		if p.conn.pool.Dialect != dialect.MySQL {
 			b.abortLocked(p)
@@ -130,6 +136,8 @@ func (b *budget) abortHomelessLocked() {
 	}
 }
 
+// removeLocked takes p out of the parked connections, wakes the callers of awaitRoom, and reports
+// whether p was parked.
 func (b *budget) removeLocked(p *parked) bool {
 	i := slices.Index(b.parked, p)
 	if i < 0 {
@@ -167,6 +175,7 @@ func (p Pool) awaitRoom(ctx context.Context) error {
 		if own == 0 || mayReplace {
 			return nil
 		}
+
 		select {
 		case <-left:
 		case <-ctx.Done():

@@ -32,6 +32,7 @@ func (p Pool) ref() *budget {
 	if p.budget == nil {
 		return budgetOf(p.DB)
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	p.budget.refs++
@@ -105,7 +106,7 @@ func (p Pool) QueryContext(ctx context.Context, query string, args ...any) (*sql
 // at the gate, so fn must not borrow another connection.
 func (p Pool) Do(ctx context.Context, fn func(*Conn) error) error {
 	p.DB = For(ctx, p.DB)
-	c, err := p.try(ctx, p.borrowInTurn, fn)
+	c, err := p.try(ctx, p.borrowWithPermit, fn)
 	if c != nil {
 		c.Release()
 	}
@@ -123,6 +124,7 @@ func (p Pool) Try(ctx context.Context, fn func(*Conn) error) (*Conn, error) {
 // try uses a new one, which a Conn gets only once all idle ones are gone, so their number is added.
 const closedRetries = 2
 
+// try implements Try for any source of connections. It returns a nil Conn only if it got none.
 func (p Pool) try(ctx context.Context, take func(context.Context) (*Conn, error), fn func(*Conn) error) (*Conn, error) {
 	if err := p.awaitRoom(ctx); err != nil {
 		return nil, err
@@ -194,7 +196,8 @@ func (p Pool) Busy() bool {
 	return size > 0 && p.Stats().InUse >= size
 }
 
-// stats returns the zero value if db reports none.
+// stats returns the statistics of db, or for a router those of its master's pool. It returns the
+// zero value if db reports none.
 func stats(db DB) sql.DBStats {
 	if router := RouterOf(db); router != nil {
 		return router.MasterStats()

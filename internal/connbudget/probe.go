@@ -17,7 +17,8 @@ const (
 	probeInterval = 500 * time.Millisecond
 	// probeTimeout bounds a statement that waits for no lock, and flushTimeout a new connection.
 	probeTimeout, flushTimeout = time.Second, 3 * time.Second
-	// listedAfter is the age from which a statement is no longer young, plus a margin.
+	// listedAfter is the age from which a statement is no longer young (see activity), plus a
+	// margin. A probe judges only statements of that age.
 	listedAfter = 1500 * time.Millisecond
 
 	// While no probe gets a response, a connection stays parked for shortPark. The probe may need its
@@ -164,16 +165,16 @@ func (b *budget) parkedNow() []*parked {
 	return slices.Clone(b.parked)
 }
 
-// probe asks the server, on another connection, whether it runs the late statements. Their silence
-// alone cannot tell a dead connection from a lock or a stall.
+// probe asks the server, on another connection, whether it runs the late statements. A missing
+// response alone cannot tell a dead connection from a lock or a stall.
 func (b *budget) probe(pool Pool) {
 	ctx := Housekeeping(context.Background())
 	suspects := slices.DeleteFunc(b.parkedNow(), func(p *parked) bool { return time.Since(p.sent) < listedAfter })
 
-	seen, poolWorks := b.askPool(ctx, pool)
+	seen, poolWorks := b.probeOnPool(ctx, pool)
 	responded := poolWorks
 	if !responded {
-		seen, responded = b.askLane(ctx, pool)
+		seen, responded = b.probeOnHeartbeatPool(ctx, pool)
 	}
 
 	silent := false
@@ -188,6 +189,8 @@ func (b *budget) probe(pool Pool) {
 	if silent || idleMayBeDead {
 		flushIdle(ctx, pool)
 	}
+
+	// The statements in flight are probably on silent connections too; see untilSilence.
 	if silent {
 		mu.Lock()
 		defer mu.Unlock()
@@ -196,8 +199,9 @@ func (b *budget) probe(pool Pool) {
 	}
 }
 
-// askLane is for a pool that is full.
-func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
+// probeOnHeartbeatPool reads the server's activity on an idle connection of the heartbeat pool. It
+// is for a pool that is full.
+func (b *budget) probeOnHeartbeatPool(ctx context.Context, pool Pool) (activity, bool) {
 	b.reclaim()
 	select {
 	case c := <-b.idle:
@@ -212,9 +216,11 @@ func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
 }
 
 // judge closes the connections whose statements the server does not run, and reports whether any
-// was silent. It also closes the borrowed ones that are closable, and with all set, every other.
-func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool) {
+// was silent. It also closes the borrowed ones that lose nothing by it: those on PostgreSQL, and
+// those that wait for a table on MariaDB. With closeAll, it closes every suspect.
+func (b *budget) judge(suspects []*parked, seen activity, closeAll bool) (silent bool) {
 	if len(suspects) > 0 {
+		// A statement that has just ended is not listed, but its response may still be in transit.
 		time.Sleep(cpulag.Extend(probeInterval))
 	}
 
@@ -235,12 +241,13 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 		p.since = time.Now()
 
 		endsWithClient := p.reservation == "" && listed(seen.closable, p.call.query)
-		closable := all || endsWithClient || p.cancelable()
+		closable := closeAll || endsWithClient || p.cancelable()
 		if p.running && !closable {
 			continue
 		}
 
-		queued := p.queued() // After the abort, even a silent call may return to the router's pool.
+		// Read this before the abort, after which even a silent call may return to the router's pool.
+		queued := p.queued()
 		if b.abortLocked(p) && !p.running && !seen.hidden {
 			silent = silent || !queued
 			if !seen.locked {
@@ -257,11 +264,11 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 }
 
 // expire closes connections about which the server has long said nothing. It spares for longer the
-// newest one of each reservation, those whose sessions were seen waiting, and those of a lane on
-// which the next probe can run.
+// newest one of each reservation, those whose sessions were seen waiting, and those of a heartbeat
+// pool on which the next probe can run.
 //
 // No probe can run on a connection that a Share keeps to itself. The one that it has replaced is
-// therefore not spared, so that the rest of the lane gets a place in a full pool.
+// therefore not spared, so that the rest of the heartbeat pool gets a place in a full pool.
 func (b *budget) expire() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -269,12 +276,13 @@ func (b *budget) expire() {
 	spared := map[string]bool{"": true}
 	for _, p := range slices.Backward(slices.Clone(b.parked)) {
 		limit := shortPark
-		laneCanProbe := p.conn.inLane && b.kept > 0
-		costly := !spared[p.reservation] || laneCanProbe
+		heartbeatPoolCanProbe := p.conn.inHeartbeatPool && b.kept > 0
+		costly := !spared[p.reservation] || heartbeatPoolCanProbe
 		if p.running || (costly && !p.task.hasOwnLocked()) {
 			limit = longPark
 			spared[p.reservation] = true
 		}
+
 		if time.Since(p.since) > limit {
 			b.abortLocked(p)
 		}
@@ -286,6 +294,7 @@ func (b *budget) expire() {
 func flushIdle(ctx context.Context, pool Pool) {
 	ctx, cancel := cpulag.WithTimeout(ctx, flushTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 

@@ -66,13 +66,13 @@ func (q *inquiry) endsWithin(timeout time.Duration) bool {
 	}
 }
 
-// askPool reads the server's activity on a connection of the pool.
+// probeOnPool reads the server's activity on a connection of the pool.
 //
 // If a new connection logs in and then gets no response, a pooler is queueing the statements, as
 // during a pause. Closing connections cannot help then, and the pooler would keep their clients. So
-// askPool waits, and the probe with it. The inquiry may be on the pooler's connection to a lost
+// probeOnPool waits, and the probe with it. The inquiry may be on the pooler's connection to a lost
 // server, or the pooler may freeze, so a new one replaces it from time to time.
-func (b *budget) askPool(ctx context.Context, pool Pool) (activity, bool) {
+func (b *budget) probeOnPool(ctx context.Context, pool Pool) (activity, bool) {
 	done, err := pool.Admit(ctx)
 	if err != nil {
 		return activity{}, false
@@ -90,6 +90,8 @@ func (b *budget) askPool(ctx context.Context, pool Pool) (activity, bool) {
 		if !isNew || q.needsRoom(pool) || !b.canWaitInQueue(pool) {
 			return activity{}, false
 		}
+
+		// Until the next inquiry is due, only a login tests that the pooler is still there.
 		if time.Since(q.sent) < inquiryInterval(pool) {
 			longWait := time.Since(q.sent) >= flushTimeout
 			if longWait && !acceptsLogin(ctx, pool) && !closed(q.done) {
@@ -138,8 +140,9 @@ func (b *budget) canWaitInQueue(pool Pool) bool {
 	return b.shares > 0 && hasRoom
 }
 
-// inquiryInterval is long while everything points to a pause: no connection has returned to the
-// pool, and its background pool shows that the server has not been lost.
+// inquiryInterval returns the time after which a new inquiry replaces one that waits. It is long
+// while everything points to a pause: no connection has returned to the pool, and its background
+// pool shows that the server has not been lost.
 func inquiryInterval(pool Pool) time.Duration {
 	if !HasBackground(pool.DB) || stats(pool.DB).Idle > 0 {
 		return flushTimeout

@@ -37,8 +37,8 @@ func (p Pool) RetryRefused(ctx context.Context, refusal error, fn func(*Conn) er
 	return c, nil
 }
 
-// replace puts fresh into the lane in place of old. If another part is using old, it is discarded
-// when that part releases it.
+// replace puts fresh into the heartbeat pool in place of old. If another part is using old, it is
+// discarded when that part releases it.
 func (b *budget) replace(old, fresh *Conn) {
 	mu.Lock()
 	old.retired = true
@@ -47,7 +47,7 @@ func (b *budget) replace(old, fresh *Conn) {
 	fresh.Reused = true
 	admitted := b.slots > 0 && len(b.idle) < maxKept
 	if admitted {
-		fresh.inLane = true
+		fresh.inHeartbeatPool = true
 		b.kept++
 		b.idle <- fresh
 	}

@@ -10,18 +10,19 @@ import (
 )
 
 const (
-	// maxQueued is how long a statement waits for the lane before it also asks the pool.
+	// maxQueued is how long a statement waits for the heartbeat pool before it also tries the pool.
 	maxQueued = 50 * time.Millisecond
-	// openTimeout bounds a request to the pool. After a failure, a lane that still has a connection
-	// makes no request for openRetry.
+	// openTimeout bounds a request to the pool. After a failure, a heartbeat pool that still has a
+	// connection makes no request for openRetry.
 	openTimeout, openRetry = 30 * time.Second, time.Second
-	// probeRetry separates two tests of a pool that does not report its size and seemed too small.
-	probeRetry = 10 * time.Second
+	// sizeTestRetry separates two tests of a pool that does not report its size and seemed too
+	// small.
+	sizeTestRetry = 10 * time.Second
 )
 
 var errNoSpare = errors.New("the connection pool is too small: it has no connection to spare for heartbeats")
 
-// A Share is one part's use of a pool's lane. If the pool is too small for a lane, each statement
+// A Share is one part's use of a heartbeat pool. If the pool is too small for one, each statement
 // borrows a connection. It is safe for concurrent use.
 type Share struct {
 	db      DB
@@ -32,12 +33,12 @@ type Share struct {
 	cancel  context.CancelFunc
 
 	// mu guards the remaining fields.
-	wantsOwn  bool  // see KeepOwn
-	own       *Conn // the connection that the Share keeps between two calls of Do, if any
-	retained  bool  // the last call of Do has kept its connection, which may be in use again
-	shortage  error
-	nextProbe time.Time
-	opened    chan error // receives the result of the request to the pool that is in flight, if any
+	wantsOwn     bool  // see KeepOwn
+	own          *Conn // the connection that the Share keeps between two calls of Do, if any
+	retained     bool  // the last call of Do has kept its connection, which may be in use again
+	shortage     error
+	nextSizeTest time.Time
+	opened       chan error // receives the result of the request to the pool that is in flight, if any
 }
 
 // Join returns a Share, which takes no connection before its first use. If minSize is not 0 and db
@@ -61,8 +62,8 @@ func join(db DB, d dialect.Dialect, minSize int) *Share {
 	return s
 }
 
-// Close ends the Share. The last one returns the lane's connections to the pool, and closes those
-// that are parked, for which the Close method of a pgxpool would wait.
+// Close ends the Share. The last one returns the heartbeat pool's connections to the pool, and
+// closes those that are parked, for which the Close method of a pgxpool would wait.
 func (s *Share) Close() {
 	defer s.releaseOwn()
 	s.SetUrgent(false)
@@ -80,8 +81,9 @@ func (s *Share) Close() {
 		b.slots--
 		b.reserved--
 	}
+
 	for _, p := range slices.Clone(b.parked) {
-		needsShare := p.conn.inLane || p.cancelable()
+		needsShare := p.conn.inHeartbeatPool || p.cancelable()
 		if b.shares == 0 && needsShare {
 			b.abortLocked(p)
 		}
@@ -108,14 +110,15 @@ func (s *Share) Shortage() error {
 	return s.shortage
 }
 
-// Reserve makes the lane's reservations unless they exist. Take calls it.
+// Reserve makes the heartbeat pool's reservations unless they exist. Take calls it.
 func (s *Share) Reserve(ctx context.Context) error {
 	b := s.budget
 	mu.Lock()
 	first := b.slots == 0
-	due := !time.Now().Before(s.nextProbe)
+	due := !time.Now().Before(s.nextSizeTest)
 	mu.Unlock()
 
+	// Before the first reservation, find out whether the pool can spare a connection.
 	spare := Sized(s.db)
 	if first && spare {
 		Measure(ctx, s.db)
@@ -128,6 +131,7 @@ func (s *Share) Reserve(ctx context.Context) error {
 
 	size := Size(s.db)
 	stated := statedSize(s.db)
+
 	mu.Lock()
 	defer mu.Unlock()
 	if err := errors.Join(ctx.Err(), s.ctx.Err()); err != nil {
@@ -141,7 +145,7 @@ func (s *Share) Reserve(ctx context.Context) error {
 	case !spare || tooSmall:
 		s.shortage = errNoSpare
 		if due {
-			s.nextProbe = time.Now().Add(probeRetry)
+			s.nextSizeTest = time.Now().Add(sizeTestRetry)
 		}
 	default:
 		s.shortage = b.reserveLocked(stated)
@@ -150,6 +154,7 @@ func (s *Share) Reserve(ctx context.Context) error {
 		}
 	}
 
+	// In a large pool, each call adds a slot, up to maxSlots or until half of the pool is reserved.
 	wantsSpare := b.slots > 0 && b.slots < b.maxSlots()
 	hasRoom := size >= minSpareSize && 2*b.reserved < size
 	if wantsSpare && hasRoom {
@@ -174,7 +179,7 @@ func hasTwo(ctx context.Context, db DB) (bool, error) {
 }
 
 // Do is like Pool.Do, with a connection from Take. If the server refuses fn on a connection of the
-// lane, Do calls it again; see Pool.RetryRefused.
+// heartbeat pool, Do calls it again; see Pool.RetryRefused.
 func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
 	c, err := s.pool.try(ctx, s.Take, fn)
 	retained := err == nil && s.retain(c)
@@ -185,7 +190,7 @@ func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
 		return err
 	}
 
-	refused := c.inLane && RefusesUser(err)
+	refused := c.inHeartbeatPool && RefusesUser(err)
 	c.End(err) // The other parts need it while this one waits for the pool.
 	if !refused {
 		return err
@@ -251,16 +256,17 @@ func (s *Share) usable() <-chan *Conn {
 	return s.budget.idle
 }
 
-// blockedLocked reports whether s has parked a connection that the lane has not replaced yet. Its
-// retry must not take another, or a locked table beside a full pool would stop all parts.
+// blockedLocked reports whether s has parked a connection that the heartbeat pool has not replaced
+// yet. Its retry must not take another, or a locked table beside a full pool would stop all parts.
 func (s *Share) blockedLocked() bool {
 	b := s.budget
 	return b.kept < b.slots && slices.ContainsFunc(b.parked, func(p *parked) bool { return p.task.part == s })
 }
 
-// grow asks the pool for a connection if the lane has too few, or if the caller is late. The request
-// has the deadline of ctx, but outlasts a caller that another connection serves. The result, which
-// may be nil, receives its error if the lane has no other connection.
+// grow requests a connection from the pool if the heartbeat pool has too few, or if the caller has
+// waited for maxQueued. The request has the deadline of ctx, but outlasts a caller that another
+// connection serves. The result, which may be nil, receives its error if the heartbeat pool has no
+// other connection.
 func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 	mu.Lock()
 	defer mu.Unlock()
@@ -278,6 +284,7 @@ func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
 	}
+
 	opened := make(chan error, 1)
 	s.opened = opened
 	b.opening++
@@ -291,7 +298,7 @@ func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 		s.opened = nil
 		b.opening--
 		if err == nil {
-			c.inLane = true
+			c.inHeartbeatPool = true
 			b.kept++
 			defer c.offer()
 		} else {

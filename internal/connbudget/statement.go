@@ -65,6 +65,8 @@ func scanAll(rows *sql.Rows, scan func(*sql.Rows) error) error {
 func (c *Conn) query(ctx context.Context, on Querier, query string, args []any, scan func(*sql.Rows) error) error {
 	query = LimitLockWait(ctx, c.pool.Dialect, query)
 
+	// A late query goes on after this method has returned. Its rows must then not reach scan, which
+	// writes the caller's variables.
 	var scanning sync.Mutex
 	wanted := true
 	scanned := false
@@ -95,6 +97,7 @@ func (c *Conn) ExecContext(ctx context.Context, query string, args ...any) (sql.
 
 func (c *Conn) exec(ctx context.Context, on Querier, query string, args []any) (sql.Result, error) {
 	query = LimitLockWait(ctx, c.pool.Dialect, query)
+
 	var res result
 	err := c.run(ctx, c.newCall(ctx, query), func(ctx context.Context) error {
 		r, err := on.ExecContext(ctx, query, args...)

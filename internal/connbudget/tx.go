@@ -27,6 +27,7 @@ func (c *Conn) Begin(ctx context.Context, opts *sql.TxOptions) (*Tx, error) {
 		return tx, nil
 	}
 
+	// A late BEGIN may still succeed, so this adds a rollback to its cleanups.
 	if c.Late() {
 		_ = tx.Rollback()
 	}
@@ -67,6 +68,7 @@ func (tx *Tx) rollback(ctx context.Context) error {
 	return nil
 }
 
+// call returns a call that shares the context of BEGIN, since only that context can end it.
 func (tx *Tx) call(query string) *call {
 	return &call{ctx: tx.begin.ctx, cancel: tx.begin.cancel, query: query}
 }

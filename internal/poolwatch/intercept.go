@@ -66,8 +66,8 @@ func (s *sweeper) intercept(ctx context.Context, deadline time.Time) {
 	}
 }
 
-// takeNext waits only briefly for a full pool. Any other may have to log in, and the spare
-// connections are held meanwhile.
+// takeNext is take with a short wait for a full pool. Any other pool may have to log in, and the
+// spare connections are held meanwhile.
 func (s *sweeper) takeNext(ctx context.Context, full bool) (*connbudget.Conn, server) {
 	wait := shortHold
 	if !full {

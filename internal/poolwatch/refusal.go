@@ -32,6 +32,7 @@ type refusals struct {
 	last  time.Time
 }
 
+// record adds the result of one test, and returns the standing.
 func (r *refusals) record(refused bool, now time.Time) connbudget.Standing {
 	if !refused {
 		r.since = time.Time{}

@@ -75,7 +75,8 @@ func newSweeper(db connbudget.DB, d dialect.Dialect) *sweeper {
 	return &sweeper{pool: connbudget.Pool{DB: db, Dialect: d, Part: "check"}, router: connbudget.RouterOf(db)}
 }
 
-// test asks the pool's next connection for its server.
+// test returns the server of the pool's next connection. Its error is errInconclusive if the
+// failure does not show that a login was refused.
 func (s *sweeper) test(ctx context.Context) (found server, err error) {
 	if s.router != nil {
 		if found.readOnly, err = s.router.MasterFault(); err != nil || found.readOnly {
@@ -89,7 +90,7 @@ func (s *sweeper) test(ctx context.Context) (found server, err error) {
 
 	var queryErr error
 	err = s.pool.Do(ctx, func(c *connbudget.Conn) error {
-		found, queryErr = s.ask(ctx, c)
+		found, queryErr = s.queryServer(ctx, c)
 		return queryErr
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -114,7 +115,8 @@ func (s *sweeper) test(ctx context.Context) (found server, err error) {
 	return found, err
 }
 
-func (s *sweeper) ask(ctx context.Context, c *connbudget.Conn) (found server, err error) {
+// queryServer returns the server to which c leads.
+func (s *sweeper) queryServer(ctx context.Context, c *connbudget.Conn) (found server, err error) {
 	s.noteReuse(c)
 
 	d := s.pool.Dialect
@@ -122,6 +124,7 @@ func (s *sweeper) ask(ctx context.Context, c *connbudget.Conn) (found server, er
 	return found, err
 }
 
+// noteReuse sets hidesIdle if a pool that keeps no idle connection has given this one before.
 func (s *sweeper) noteReuse(c *connbudget.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,6 +149,7 @@ func (s *sweeper) search(ctx context.Context, first server) []server {
 		_, _ = s.test(ctx) // It takes two tests to recognize a pgxpool.
 	}
 
+	// A pool that is at its limit opens a new connection only after one has been closed.
 	before := s.pool.Stats()
 	atLimit := before.MaxOpenConnections > 0 && before.OpenConnections >= before.MaxOpenConnections
 	needsRoom := atLimit || s.hidesIdle
@@ -211,6 +215,7 @@ func (s *sweeper) sweep(ctx context.Context, first server) (found []server) {
 	if connbudget.IsBackgroundPool(s.pool.DB) {
 		queues = false // Its statements are short, and the program's pool is waiting for the result.
 	}
+
 	results := make(chan *server, n)
 	for range n {
 		go func() { results <- s.visit(ctx, waiting, &seen, queues) }()
@@ -273,7 +278,7 @@ func (s *sweeper) take(ctx, waiting context.Context) (*connbudget.Conn, server) 
 		defer cancel()
 
 		c.NoPark = true // Parking would take the whole pool.
-		found, err = s.ask(ctx, c)
+		found, err = s.queryServer(ctx, c)
 		return err
 	})
 	if c != nil && err != nil {

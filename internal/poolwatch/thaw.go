@@ -9,7 +9,9 @@ import (
 )
 
 // thawedSQL reports whether a session is read-only by a setting that its database or role no longer
-// has. PostgreSQL applies those settings only at the login, and prefers the role's to the database's.
+// has. PostgreSQL applies those settings only at the login, and prefers the role's to the
+// database's. A session that logs in while the database is frozen with
+// default_transaction_read_only therefore stays read-only after the thaw.
 const thawedSQL = `SELECT setting='on' AND source IN ('global','database','user','database user') AND NOT COALESCE((
 		SELECT split_part(entry,'=',2)::bool FROM pg_db_role_setting, unnest(setconfig) entry
 		WHERE split_part(entry,'=',1)=name

@@ -10,7 +10,12 @@
 //	a refused login     The node leaves its work to healthy peers; see connbudget.Standing.
 //
 // It takes connections from the pool like any other user, so it never closes one that is in use. A
-// router follows a new master by itself, and its probes say whether logins are refused.
+// router follows a new master by itself, and its probes say whether logins are refused. The comment
+// of package connbudget says how the two packages and the router divide the care of connections.
+//
+// A test queries the server of one connection. A sweep takes the available connections at once and
+// tests each (sweeper.go). A search is a sweep that includes a new connection. A connection in
+// constant use escapes all of those, so the loop waits for it to be returned (intercept.go).
 package poolwatch
 
 import (
@@ -120,6 +125,7 @@ func (w *watch) round(ctx context.Context) error {
 	if first.readOnly {
 		return w.findMaster(ctx, first)
 	}
+
 	if !w.sweeping() {
 		w.endSweeps(ctx, first)
 		return nil

@@ -49,7 +49,7 @@ func TestTwoPollsRunAtOnce(t *testing.T) {
 	})
 }
 
-func TestUrgentPollTakesTheNextTurn(t *testing.T) {
+func TestUrgentPollIsAdmittedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, _ := newServer(t, 16)
 		var polls sync.WaitGroup

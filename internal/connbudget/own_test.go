@@ -58,7 +58,8 @@ func TestBackgroundPoolKeepsAConnectionForTheElectorInAPeak(t *testing.T) {
 	var peak atomic.Bool
 	connbudget.SetCrowded(t, peak.Load)
 
-	// The pool has eight connections, of which the lane reserves two. Other work keeps at least two.
+	// The pool has eight connections, of which the heartbeat pool reserves two. Other work keeps at
+	// least two.
 	for others, want := range map[int]int{2: 3, 3: 3, 4: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			pool, _ := plainPool(t, 8)
@@ -147,7 +148,7 @@ func TestLinksKeepUsingTheirReplacementWhileOthersAreParked(t *testing.T) {
 	})
 }
 
-func TestSilentLaneRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
+func TestSilentHeartbeatPoolRecoversBesideTheConnectionOfTheLinks(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, d dialect.Dialect) {
 		_, others, s := silenceAllButTheLinks(t, d)
 		time.Sleep(4 * time.Second)
@@ -170,7 +171,7 @@ func TestLinksKeepTheirReplacementAfterACallWithoutAConnection(t *testing.T) {
 	})
 }
 
-func TestSilentLaneRecoversWhileTheLinksAreBusy(t *testing.T) {
+func TestSilentHeartbeatPoolRecoversWhileTheLinksAreBusy(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, d dialect.Dialect) {
 		links, others, _ := silenceAllButTheLinks(t, d)
 		for range 500 {

@@ -40,7 +40,7 @@ func take(t *testing.T, s *connbudget.Share) *connbudget.Conn {
 	return c
 }
 
-func TestLaneGrowsOnlyWhileAStatementIsBlocked(t *testing.T) {
+func TestHeartbeatPoolGrowsOnlyWhileAStatementIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, _ := plainPool(t, 0)
 		a, b := join(t, db), join(t, db)
@@ -110,8 +110,8 @@ func TestOwnConnectionServesWhileOthersBlockAllTheRest(t *testing.T) {
 	})
 }
 
-// A server at its limit of connections can leave the lane with fewer than it has reserved.
-func TestOwnConnectionIsSharedWhileTheLaneHasNoOther(t *testing.T) {
+// A server at its limit of connections can leave the heartbeat pool with fewer than it has reserved.
+func TestOwnConnectionIsSharedWhileTheHeartbeatPoolHasNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, inner := plainPool(t, 8)
 		db.SetMaxIdleConns(0)
@@ -153,7 +153,7 @@ func TestTakeReportsARefusalAndRecovers(t *testing.T) {
 	})
 }
 
-func TestLaneLosesNoConnection(t *testing.T) {
+func TestHeartbeatPoolLosesNoConnection(t *testing.T) {
 	for _, limit := range []int{0, 1, 2, 4, 8} {
 		synctest.Test(t, func(t *testing.T) {
 			db, inner := plainPool(t, limit)
@@ -224,7 +224,7 @@ func TestLockedTableInAFullPoolStopsOnlyItsOwnParts(t *testing.T) {
 	}
 }
 
-func TestBusyLaneReturnsThePoolsLastConnection(t *testing.T) {
+func TestBusyHeartbeatPoolReturnsThePoolsLastConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, _ := plainPool(t, 3)
 		for range 6 {
@@ -245,7 +245,7 @@ func TestBusyLaneReturnsThePoolsLastConnection(t *testing.T) {
 	})
 }
 
-func TestLaneShrinksBesideAnUnusedUrgentConnection(t *testing.T) {
+func TestHeartbeatPoolShrinksBesideAnUnusedUrgentConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, _ := plainPool(t, 16)
 		links, elector, runner := join(t, db), join(t, db), join(t, db)

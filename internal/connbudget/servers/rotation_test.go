@@ -85,7 +85,7 @@ func (r *rotation) fill(t *testing.T) {
 	}
 }
 
-// writer returns a function that writes to a table on the lane.
+// writer returns a function that writes to a table on the heartbeat pool.
 func (r *rotation) writer(t *testing.T) func(table string) error {
 	share := connbudget.Join(r.db, dialect.Postgres, 0)
 	t.Cleanup(share.Close)

@@ -39,8 +39,8 @@ func (r *rig) routed(t *testing.T) connbudget.Pool {
 	return connbudget.Pool{DB: db, Dialect: r.dialect}
 }
 
-// openLane reserves one connection of the pool, on which the probes can run.
-func openLane(t *testing.T, pool connbudget.Pool) {
+// openHeartbeatPool reserves one connection of the pool, on which the probes can run.
+func openHeartbeatPool(t *testing.T, pool connbudget.Pool) {
 	share := connbudget.Join(pool.DB, pool.Dialect, 0)
 	t.Cleanup(share.Close)
 	require.NoError(t, share.Do(t.Context(), increment(t.Context())))
@@ -75,7 +75,7 @@ func writeBriefly(t *testing.T, pool connbudget.Pool) error {
 	return pool.Do(ctx, increment(ctx))
 }
 
-// timeOutAllParts leaves a late statement for each connection outside the lane.
+// timeOutAllParts leaves a late statement for each connection outside the heartbeat pool.
 func timeOutAllParts(t *testing.T, pool connbudget.Pool) {
 	var parts sync.WaitGroup
 	for part := range poolSize - 1 {
@@ -112,7 +112,7 @@ func requirePatience(t *testing.T, pool connbudget.Pool, release func()) {
 func TestFullPoolOfARouterEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
-		openLane(t, pool)
+		openHeartbeatPool(t, pool)
 		requirePatience(t, pool, fill(t, pool))
 	})
 }
@@ -122,7 +122,7 @@ func TestFullPoolOfARouterBehindSqlxEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		router := r.router(t)
 		pool := connbudget.Pool{DB: sqlx.NewDb(router.DB(), r.db.DriverName()), Dialect: r.dialect}
-		openLane(t, pool)
+		openHeartbeatPool(t, pool)
 
 		db, err := nines.WrapDB(t.Context(), router.Master().DB())
 		require.NoError(t, err)
@@ -133,7 +133,7 @@ func TestFullPoolOfARouterBehindSqlxEndsNoCallOfTheProgram(t *testing.T) {
 func TestSlowLoginOfARouterEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
-		openLane(t, pool)
+		openHeartbeatPool(t, pool)
 		require.Zero(t, pool.Stats().Idle)
 
 		logins := proxy(t, r.server)
@@ -147,7 +147,7 @@ func TestWaitForAMasterEndsNoCallOfTheProgram(t *testing.T) {
 	t.Parallel()
 	servers := lab.Postgres(t, 0)
 	pool := newRig(t, "pgx", servers.DSN(0)).routed(t)
-	openLane(t, pool)
+	openHeartbeatPool(t, pool)
 
 	servers.SetReadOnly(0, true)
 	timing.Eventually(t, func() bool { return writeBriefly(t, pool) != nil })
@@ -160,7 +160,7 @@ func TestLateRefusalOfAMasterEndsNoCallOfTheProgram(t *testing.T) {
 	servers := lab.Postgres(t, 0)
 	r := newRig(t, "pgx", servers.DSN(0))
 	pool := r.routed(t)
-	openLane(t, pool)
+	openHeartbeatPool(t, pool)
 	require.NoError(t, pool.Do(t.Context(), increment(t.Context())))
 
 	servers.SetReadOnly(0, true)
@@ -174,7 +174,7 @@ func TestLateRefusalOfAMasterEndsNoCallOfTheProgram(t *testing.T) {
 func TestLateEndOfAnIdleConnectionEndsNoCallOfTheProgram(t *testing.T) {
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
-		openLane(t, pool)
+		openHeartbeatPool(t, pool)
 		idle := proxy(t, r.server)
 		r.front.SetTarget(idle.Addr())
 		require.NoError(t, pool.Do(t.Context(), increment(t.Context())))
@@ -199,7 +199,7 @@ func TestWaitUntilShortlyBeforeTheDeadlineEndsNoCallOfTheProgram(t *testing.T) {
 	}
 	onEachDriver(t, func(t *testing.T, r *rig) {
 		pool := r.routed(t)
-		openLane(t, pool)
+		openHeartbeatPool(t, pool)
 		request, err := pool.Try(t.Context(), increment(t.Context()))
 		require.NoError(t, err)
 		defer request.Release()

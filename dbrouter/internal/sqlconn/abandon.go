@@ -23,7 +23,8 @@ const drainTimeout = time.Second
 // adds a session on the server.
 func (c *Connector) Retire() { c.retire.Do(func() { close(c.retired) }) }
 
-// abandon hands the driver's connection to a goroutine, which closes it.
+// abandon hands the driver's connection to a goroutine, which closes it. finished is closed when
+// the driver's call has returned.
 func (c *Conn) abandon(finished <-chan struct{}) {
 	if c.abandoned.Swap(true) {
 		return

@@ -65,14 +65,15 @@ func (c *Conn) auditRowsResult(ctx context.Context, err error) error {
 	return c.auditResult(ctx, err)
 }
 
-// auditStatement is called before query is executed.
+// auditStatement is called before query is executed. It records whether query may commit, and on
+// MySQL reads the session's counters before the first such statement.
 func (c *Conn) auditStatement(ctx context.Context, query string) {
 	a, d := c.audit(), c.pool.Dialect
 	switch {
 	case a == nil:
-	case a.deadlocked.Load() && !c.is(query, statement.Cleanup):
+	case a.deadlocked.Load() && !c.hasFact(query, statement.Cleanup):
 		a.persisted.Store(true)
-	case !c.is(query, statement.KeepsTx) && !a.suspect.Swap(true) && d == dialect.MySQL:
+	case !c.hasFact(query, statement.KeepsTx) && !a.suspect.Swap(true) && d == dialect.MySQL:
 		_ = c.call(ctx, false, func() { a.counters = committingCounters(ctx, c.base) })
 	}
 }
@@ -83,6 +84,7 @@ func (a *Audit) rollback(ctx context.Context, conn driver.Conn, tx driver.Tx) er
 	if a.counters != nil && maps.Equal(a.counters, committingCounters(ctx, conn)) {
 		a.suspect.Store(false)
 	}
+
 	defer a.checkWarnings(ctx, conn)
 	return tx.Rollback()
 }

@@ -22,12 +22,14 @@ type Borrowed struct {
 // Borrow takes a connection from pool. The pool must have no prepared statements of its own, since
 // closing one is the only reason for database/sql to touch a connection that is checked out.
 func Borrow(ctx context.Context, pool *sql.DB) (*Borrowed, error) {
+	// A wait for the pool must not pass for a silent connection in package connbudget.
 	connbudget.NoteBorrowing(ctx, true)
 	pooled, err := pool.Conn(ctx)
 	connbudget.NoteBorrowing(ctx, false)
 	if err != nil {
 		return nil, err
 	}
+
 	b := &Borrowed{pooled: pooled, users: 1}
 	return b, pooled.Raw(func(conn any) error {
 		b.conn = conn.(driver.Conn)
@@ -44,9 +46,11 @@ func (b *Borrowed) Release() {
 	if b.users > 0 {
 		return
 	}
+
 	for st := range b.private {
 		_ = b.CloseStmt(st)
 	}
+
 	if b.discard {
 		_ = b.pooled.Raw(func(any) error { return driver.ErrBadConn })
 	}
@@ -108,6 +112,8 @@ func (b *Borrowed) Exec(ctx context.Context, req Request) (driver.Result, error)
 			return res, err
 		}
 	}
+
+	// As in database/sql, driver.ErrSkip means that the statement must be prepared first.
 	st, err := b.statement(ctx, req)
 	if err != nil {
 		return nil, err
@@ -115,6 +121,7 @@ func (b *Borrowed) Exec(ctx context.Context, req Request) (driver.Result, error)
 	if req.Stmt == nil {
 		defer st.Close()
 	}
+
 	args, err := convert(b.conn, st, req.Args)
 	if err != nil {
 		return nil, err
@@ -125,6 +132,7 @@ func (b *Borrowed) Exec(ctx context.Context, req Request) (driver.Result, error)
 // Query runs a query in the way that database/sql does, and opens rows on its result.
 func (b *Borrowed) Query(ctx context.Context, req Request, rows *Rows) error {
 	*rows = Rows{conn: b}
+
 	var args []driver.NamedValue
 	err := driver.ErrSkip
 	if q, ok := queryerOf(b.conn); ok && req.Stmt == nil {
@@ -133,6 +141,7 @@ func (b *Borrowed) Query(ctx context.Context, req Request, rows *Rows) error {
 		}
 		rows.base, err = q.QueryContext(ctx, req.Query, args)
 	}
+
 	if err == driver.ErrSkip {
 		var st driver.Stmt
 		if st, err = b.statement(ctx, req); err != nil {
@@ -145,6 +154,7 @@ func (b *Borrowed) Query(ctx context.Context, req Request, rows *Rows) error {
 			rows.base, err = queryStmt(ctx, st, args)
 		}
 	}
+
 	if err == nil {
 		b.users++
 	} else if rows.stmt != nil {
@@ -166,6 +176,7 @@ func convert(conn driver.Conn, st driver.Stmt, args []driver.NamedValue) ([]driv
 		if err == driver.ErrSkip {
 			v.Value, err = driver.DefaultParameterConverter.ConvertValue(v.Value)
 		}
+
 		switch {
 		case err == nil:
 			n++
@@ -176,6 +187,7 @@ func convert(conn driver.Conn, st driver.Stmt, args []driver.NamedValue) ([]driv
 			return nil, fmt.Errorf("sql: converting argument $%d type: %w", v.Ordinal, err)
 		}
 	}
+
 	if st != nil && st.NumInput() >= 0 && st.NumInput() != n {
 		return nil, fmt.Errorf("sql: expected %d arguments, got %d", st.NumInput(), n)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// grace is how long a driver has to return by itself after the context has ended.
-const grace = 100 * time.Millisecond
+// cancelGrace is how long a driver has to return by itself after the context has ended.
+const cancelGrace = 100 * time.Millisecond
 
 // Conn wraps a driver's connection and corrects these behaviors:
 //
@@ -36,7 +36,7 @@ type Conn struct {
 	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
-	rows      atomic.Bool // rows are open that another statement would disturb
+	rowsOpen  atomic.Bool // rows are open that another statement would disturb
 
 	// These need no lock, because database/sql makes one call at a time.
 	checked int64      // when the connection was last known to work, in Unix nanoseconds
@@ -50,11 +50,11 @@ type Conn struct {
 	streaming bool       // guardedRows are open and have not reached their end
 	dropped   bool       // the driver has closed the connection because of the program's input
 
-	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
-	timeout      serverTimeout
-	timing       statement.Timing // see noteTiming
-	session      string           // the result of describeSession, or ""
-	waitingSince time.Time        // see startWait
+	timeoutsApply bool // the connection is a pool's, and is set up
+	timeout       serverTimeout
+	timing        statement.Timing // see noteTiming
+	session       string           // the result of describeSession, or ""
+	waitingSince  time.Time        // see startWait
 
 	// firstRows saves an allocation for the first query after the connection has left the pool.
 	firstRows guardedRows
@@ -76,8 +76,8 @@ func (c *Conn) admit(ctx context.Context) error {
 	return err
 }
 
-// run calls fn and abandons it if it outlasts ctx by more than grace. After an error, the caller
-// must not read the variables that fn sets.
+// run calls fn, and abandons the connection if fn outlasts ctx by more than cancelGrace. After an
+// error, the caller must not read the variables that fn sets.
 func (c *Conn) run(ctx context.Context, fn func()) error { return c.call(ctx, c.pool.Blocks, fn) }
 
 // call is like run. blocks says whether fn may keep waiting after ctx has ended.
@@ -88,11 +88,13 @@ func (c *Conn) call(ctx context.Context, blocks bool, fn func()) error {
 	if c.busy(ctx) {
 		return errRowsOpen
 	}
+
 	if ctx.Done() == nil || !blocks {
 		fn()
-		c.used(ctx)
+		c.discardIfEnded(ctx)
 		return nil
 	}
+
 	finished := make(chan struct{})
 	c.pool.blocked.Go(func() { fn(); close(finished) })
 	return c.await(ctx, finished)
@@ -103,31 +105,35 @@ func (c *Conn) busy(ctx context.Context) bool {
 	if c.ahead != nil && c.ahead.setAside(ctx) {
 		c.ahead = nil
 	}
-	return c.ahead != nil || c.rows.Load()
+	return c.ahead != nil || c.rowsOpen.Load()
 }
 
-// used discards the connection if ctx ended during a call. pgx closes such a connection but only
-// reports that on its next use, and several of those in a row would look like a dead server.
-func (c *Conn) used(ctx context.Context) {
+// discardIfEnded discards the connection if ctx ended during a call. pgx closes such a connection
+// but only reports that on its next use, and several of those in a row would look like a dead
+// server.
+func (c *Conn) discardIfEnded(ctx context.Context) {
 	if ctx.Err() != nil {
 		c.discard = true
 	}
 }
 
-// await waits for a goroutine that uses the connection.
+// await waits for a goroutine that uses the connection. It abandons the connection if that
+// goroutine outlasts ctx by more than cancelGrace.
 func (c *Conn) await(ctx context.Context, finished <-chan struct{}) error {
 	select {
 	case <-finished:
 		return nil
 	case <-ctx.Done():
 	}
-	t := time.NewTimer(grace)
+
+	t := time.NewTimer(cancelGrace)
 	defer t.Stop()
 	select {
 	case <-finished:
 		return nil
 	case <-t.C:
 	}
+
 	c.abandon(finished)
 	return ctx.Err()
 }
@@ -138,6 +144,7 @@ func (c *Conn) Close() error {
 		c.guard.Close()
 		c.guard = nil
 	}
+
 	if c.abandoned.Load() {
 		return nil
 	}
@@ -155,19 +162,22 @@ func (c *Conn) Prepare(query string) (driver.Stmt, error) {
 }
 
 func (c *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
-	if c.tx != nil && c.is(query, statement.Copy) { // lib/pq starts it here
-		if err := c.limitOnServer(ctx); err != nil {
+	if c.tx != nil && c.hasFact(query, statement.Copy) { // lib/pq starts it here
+		if err := c.applyServerTimeout(ctx); err != nil {
 			return nil, c.auditResult(ctx, err)
 		}
 	}
+
 	ctx, tracked, err := c.track(ctx, 0)
 	if err != nil {
 		return nil, c.auditResult(ctx, err)
 	}
 	defer tracked.End()
+
 	w := c.waitFor(ctx, query)
 	w.Untimed = c.isUntimed(c.timingOf(query))
 	defer c.unwatch(c.watch(w))
+
 	var st driver.Stmt
 	if e := c.run(ctx, func() { st, err = prepare(ctx, c.base, query) }); e != nil {
 		return nil, c.auditResult(ctx, e)
@@ -176,7 +186,7 @@ func (c *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		err = c.attribute(ctx, query, err)
 	}
 	if err != nil {
-		return nil, c.auditResult(ctx, c.unsent(ctx, err))
+		return nil, c.auditResult(ctx, c.repeatableError(ctx, err))
 	}
 	return &guardedStmt{base: st, conn: c, query: query}, nil
 }
@@ -186,6 +196,7 @@ func (c *Conn) Ping(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
+
 	ctx, tracked, err := c.track(ctx, 0)
 	if err != nil {
 		return err
@@ -225,6 +236,7 @@ func (c *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	if !ok {
 		return nil, driver.ErrSkip
 	}
+
 	ctx, tracked, err := c.start(ctx, query, args)
 	if err != nil {
 		return nil, err
@@ -238,22 +250,25 @@ func (c *Conn) exec(ctx context.Context, query string, args []driver.NamedValue,
 	send func() (driver.Result, error)) (driver.Result, error) {
 	w := c.statementWait(ctx, query, args)
 	defer c.unwatch(c.watch(w))
+
 	commits := c.commits(ctx, query, true)
 	if commits {
 		defer c.wrote(ctx)
 	}
+
 	var res driver.Result
 	var err error
 	if e := c.run(ctx, func() { res, err = send() }); e != nil {
 		return nil, c.auditResult(ctx, e)
 	}
+
 	if err == nil {
 		c.noteServed()
 	}
 	if err == nil && commits {
 		err = c.confirm(ctx)
 	}
-	return res, c.auditResult(ctx, c.executed(ctx, query, err))
+	return res, c.auditResult(ctx, c.statementError(ctx, query, err))
 }
 
 func (c *Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
@@ -268,43 +283,52 @@ func (c *Conn) start(ctx context.Context, query string, args []driver.NamedValue
 	if c.dead() {
 		return nil, nil, c.auditResult(ctx, driver.ErrBadConn)
 	}
+
 	c.noteSession(query, args)
 	if c.pool.Replica && c.pool.classes.NeedsMaster(query) && sqlscan.Locks(c.pool.Dialect, query) {
 		return nil, nil, errReplicaLock
 	}
+
 	if err := c.admit(ctx); err != nil {
 		return nil, nil, err
 	}
+
 	var timeout time.Duration
-	if c.limited {
-		if timeout, err = c.limit(ctx, query); err != nil {
+	if c.timeoutsApply {
+		if timeout, err = c.applyTimeout(ctx, query); err != nil {
 			return nil, nil, c.auditResult(ctx, err)
 		}
 	}
+
 	if ctx, tracked, err = c.track(ctx, timeout); err != nil {
 		return nil, nil, c.auditResult(ctx, err)
 	}
+
 	c.auditStatement(ctx, query)
 	c.copyArgs(ctx, args)
 	c.startWait()
 	return ctx, tracked, nil
 }
 
-// track returns the context for a statement. In a transaction, on a sql.Conn, or if timeout shortens
-// the deadline, that is a new Call, which must be ended with the statement.
+// track returns the context for a statement. In a transaction, on a sql.Conn, or if timeout
+// shortens the deadline, that is a new Call, which must be ended with the statement. Otherwise the
+// Call is nil, on which End does nothing.
 func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Context, *Call, error) {
 	if c.dead() {
 		return ctx, nil, driver.ErrBadConn
 	}
+
 	var stop context.CancelFunc
 	if timeout > 0 {
 		if at, ok := ctx.Deadline(); !ok || time.Until(at) > timeout {
 			ctx, stop = context.WithTimeout(ctx, timeout)
 		}
 	}
-	if _, routed := ctx.(*Call); (c.tx == nil && stop == nil && (routed || !c.limited)) || c.pool.InFlight == nil {
+
+	if _, routed := ctx.(*Call); (c.tx == nil && stop == nil && (routed || !c.timeoutsApply)) || c.pool.InFlight == nil {
 		return ctx, nil, nil
 	}
+
 	tracked := c.pool.InFlight.Track(ctx)
 	tracked.stop = stop
 	if c.tx != nil {
@@ -330,9 +354,9 @@ func (c *Conn) noteSession(query string, args []driver.NamedValue) {
 	}
 }
 
-// idle is how long a connection may be unused before it is pinged. A statement that is sent on a
-// dead connection would have an unknown outcome.
-const idle = time.Second
+// pingAfterIdle is how long a connection may be unused before it is pinged. A statement that is
+// sent on a dead connection would have an unknown outcome.
+const pingAfterIdle = time.Second
 
 // silentPing is how long a failed ping must have waited for the other idle connections to be closed.
 // It is below the usual deadlines of programs, and far above a round trip.
@@ -343,10 +367,11 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 	if c.abandoned.Load() || c.discard || c.renewals != c.pool.renewals.Load() || c.dead() {
 		return driver.ErrBadConn
 	}
+
 	began := time.Now()
-	stale := began.UnixNano()-c.checked > int64(idle) ||
+	stale := began.UnixNano()-c.checked > int64(pingAfterIdle) ||
 		c.checked <= c.pool.lostAt.Load() // connections often fail together
-	if c.limited && (stale || c.timeout.changed) {
+	if c.timeoutsApply && (stale || c.timeout.changed) {
 		// A round trip is likely. With a Call of its own, its failure lets the program's call go on
 		// with another connection.
 		call := c.pool.InFlight.Begin(ctx)
@@ -364,7 +389,7 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 	err := c.reset(ctx, stale)
 	if err == nil {
 		c.checked = began.UnixNano()
-	} else if c.limited && !c.dead() && time.Since(began) > cpulag.Extend(silentPing) {
+	} else if c.timeoutsApply && !c.dead() && time.Since(began) > cpulag.Extend(silentPing) {
 		c.pool.Silent() // The call's deadline came before the watchdog.
 	}
 	return err
@@ -377,7 +402,8 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 			return err
 		}
 	}
-	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil {
+
+	if c.sweepStmts(ctx) != nil || c.resetTimeout(ctx) != nil {
 		return driver.ErrBadConn
 	}
 	if (c.pool.AtMostOnce && stale && c.Ping(ctx) != nil) || c.dead() {
@@ -386,12 +412,15 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 	return nil
 }
 
+// IsValid is called when the connection returns to the pool. It resets the state of the checkout.
 func (c *Conn) IsValid() bool {
 	c.timing = statement.Timed
 	if c.exposed {
+		// The program may have written through the driver's own connection.
 		c.exposed = false
 		c.wrote(context.Background())
 	}
+
 	if c.abandoned.Load() || c.discard || c.dead() {
 		return false
 	}

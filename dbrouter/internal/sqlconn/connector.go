@@ -155,15 +155,18 @@ func hasTimeLeft(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
+// connect dials, runs Options.Setup and initializes the connection, all within DialTimeout.
 func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 	ctx, cancel := cpulag.WithTimeout(WithTimeout(untracked(ctx), 0), DialTimeout)
 	defer cancel()
+
 	began := time.Now()
 	conn, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	login := time.Since(began)
+
 	for _, group := range c.Setup {
 		for i, stmt := range group {
 			if err = execute(ctx, conn, stmt); err == nil {
@@ -175,6 +178,7 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 			}
 		}
 	}
+
 	if wrapped, ok := conn.(*Conn); ok && c.InFlight != nil {
 		if err := wrapped.init(ctx, login); err != nil {
 			_ = wrapped.Close()
@@ -194,6 +198,7 @@ func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
 			c.session, _ = describeSession(ctx, c, "CONNECTION_ID()") // a proxy may refuse
 		}
 	}
+
 	if c.pool.Connected != nil {
 		guard, err := c.pool.Connected(ctx, c, login)
 		if err != nil {
@@ -202,10 +207,13 @@ func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
 		c.guard = guard
 		c.watchdog.guard = guard
 	}
-	c.limited, c.renewals = true, c.pool.renewals.Load()
+
+	c.timeoutsApply, c.renewals = true, c.pool.renewals.Load()
 	return ctx.Err()
 }
 
+// dial opens the driver's connection. It wraps that in a Conn, unless the driver honors contexts
+// and the pool has no InFlight.
 func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 	if !c.Blocks {
 		conn, err := c.Base.Connect(ctx)
@@ -214,9 +222,11 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		}
 		return &Conn{base: conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
 	}
+
 	if c.Abandoned() >= c.MaxAbandoned {
 		return nil, ErrHung
 	}
+
 	// If ctx ends first, the goroutine closes the connection once the dial returns.
 	type result struct {
 		conn driver.Conn
@@ -225,6 +235,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 	abandoned := c.abandoned.Load()
 	done := make(chan result)
 	left := make(chan struct{})
+
 	c.blocked.Go(func() {
 		conn, err := c.Base.Connect(ctx)
 		defer func() {
@@ -234,6 +245,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 			default:
 			}
 		}()
+
 		select {
 		case done <- result{conn, err}:
 		case <-left:
@@ -242,6 +254,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 			}
 		}
 	})
+
 	select {
 	case r := <-done:
 		if r.err != nil {

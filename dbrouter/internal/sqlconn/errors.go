@@ -81,6 +81,7 @@ func Lost(err error) bool {
 	if _, ok := errors.AsType[net.Error](err); ok {
 		return true
 	}
+
 	text := DriverText(err)
 	return slices.ContainsFunc(connectionErrors, func(e error) bool { return errors.Is(err, e) }) ||
 		strings.HasSuffix(text, "invalid connection") || // go-sql-driver/mysql

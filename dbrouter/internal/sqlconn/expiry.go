@@ -56,7 +56,7 @@ func (e *expiry) expired(ctx context.Context, conn driver.Conn) bool {
 }
 
 // silentTimeout is called after a statement has succeeded and its results have been read. It
-// returns an error if the server's timeout has cut the statement short.
+// returns an error if the server's timeout has cut the statement short without reporting that.
 func (c *Conn) silentTimeout(ctx context.Context, query string) error {
 	e := &c.timeout.expiry
 	if !e.due() {
@@ -64,11 +64,13 @@ func (c *Conn) silentTimeout(ctx context.Context, query string) error {
 	}
 	timeout := e.timeout
 	e.timeout = 0
+
 	ctx, cancel := cpulag.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
 	if !e.expired(ctx, c.base) || !sqlscan.EndsSilently(query) {
 		return nil
 	}
+
 	c.discard = true // the session may have been granted a lock at the last moment
 	return fmt.Errorf("dbrouter: the server's %s of %v has interrupted the statement; "+
 		"allow more time with dbrouter.WithQueryTimeout: %w", c.timeout.variable, timeout, context.DeadlineExceeded)
@@ -80,6 +82,7 @@ func (c *Conn) checkRows(ctx context.Context, query string, rows driver.Rows) (d
 	if !c.timeout.expiry.due() {
 		return rows, nil
 	}
+
 	buffered := &Rows{columnTypes: columnTypes{rows}}
 	_ = buffered.Prefetch() // the rows report the error
 	if buffered.end == io.EOF && !buffered.HasNextResultSet() {

@@ -25,7 +25,7 @@ func (last *lastFacts) of(d dialect.Dialect, query string) statement.Facts {
 	return last.facts
 }
 
-// is reports whether query has a property.
-func (c *Conn) is(query string, property statement.Facts) bool {
+// hasFact reports whether query has a property.
+func (c *Conn) hasFact(query string, property statement.Facts) bool {
 	return c.facts.of(c.pool.Dialect, query).Has(property)
 }

@@ -124,6 +124,7 @@ func (c *Call) End() (aborted error) {
 	if c == nil {
 		return nil
 	}
+
 	f := c.set
 	f.mu.Lock()
 	if last := len(f.calls) - 1; c.index >= 0 {
@@ -133,6 +134,7 @@ func (c *Call) End() (aborted error) {
 	}
 	aborted = c.aborted
 	f.mu.Unlock()
+
 	if c.stop != nil {
 		defer c.stop()
 	}

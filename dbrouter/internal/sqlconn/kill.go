@@ -18,6 +18,7 @@ import (
 func describeSession(ctx context.Context, conn driver.Conn, id string) (string, error) {
 	const query = "SELECT CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) FROM %s WHERE ID = %s"
 	session, err := queryValue(ctx, conn, fmt.Sprintf(query, "information_schema.PROCESSLIST", id))
+
 	// MySQL 9 fails to read that table while any session of the user runs a statement with binary
 	// data or a four-byte character. The other table is empty if the Performance Schema is off.
 	const cannotConvertString = 3854
@@ -55,14 +56,18 @@ func (c *Conn) startWait() {
 func (c *Conn) interrupted(ctx context.Context, query string, err error) error {
 	if ctx.Err() != nil {
 		if c.session != "" && !c.onlyReads(query) {
-			c.kill(context.Background(), grace/2)
+			c.kill(context.Background(), cancelGrace/2)
 		}
 		return err
 	}
+
+	// A lost connection was only the driver's readTimeout if that time has passed and the server
+	// still has the session.
 	limit := c.pool.readTimeout
 	if limit <= 0 || time.Since(c.waitingSince) < limit || !Lost(err) || !c.kill(ctx, c.pool.AliveTimeout()) {
 		return err
 	}
+
 	err = fmt.Errorf("dbrouter: the statement outlasted the data source's readTimeout of %v (%w): %w",
 		limit, err, context.DeadlineExceeded)
 	if c.tx == nil && c.pool.UnknownOutcome != nil && !c.onlyReads(query) {
@@ -79,6 +84,7 @@ func (c *Conn) kill(ctx context.Context, wait time.Duration) bool {
 	c.session = ""
 	c.discard = true
 	c.pool.blocked.Go(func() { done <- c.pool.kill(session) })
+
 	select {
 	case found := <-done:
 		return found
@@ -93,12 +99,14 @@ func (c *Conn) kill(ctx context.Context, wait time.Duration) bool {
 func (c *Connector) kill(session string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
+
 	select {
 	case c.killing <- struct{}{}:
 		defer func() { <-c.killing }()
 	case <-ctx.Done():
 		return false
 	}
+
 	conn, err := c.Base.Connect(ctx)
 	if err != nil {
 		return false
@@ -107,6 +115,7 @@ func (c *Connector) kill(session string) bool {
 	if session == "" {
 		return execute(ctx, conn, "DO 0") == nil
 	}
+
 	id, _, _ := strings.Cut(session, " ")
 	if found, _ := describeSession(ctx, conn, id); found != session {
 		return false

@@ -64,10 +64,12 @@ func checkValue(conn driver.Conn, st driver.Stmt, v *driver.NamedValue) error {
 			return err
 		}
 	}
+
 	columns, ok := st.(driver.ColumnConverter)
 	if !ok || (st.NumInput() >= 0 && v.Ordinal > st.NumInput()) {
 		return driver.ErrSkip
 	}
+
 	var err error
 	if _, ok := v.Value.(driver.Valuer); ok {
 		if v.Value, err = driver.DefaultParameterConverter.ConvertValue(v.Value); err != nil {

@@ -88,6 +88,7 @@ func (c *Conn) survives(ctx context.Context, unlessGalera bool) bool {
 	if c.session == "" || c.abandoned.Load() || ctx.Err() != nil {
 		return false
 	}
+
 	ctx, cancel := cpulag.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
 	session, err := describeSession(ctx, c.base, "CONNECTION_ID()")

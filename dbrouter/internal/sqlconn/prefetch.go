@@ -33,6 +33,7 @@ func (r *Rows) Prefetch() error {
 	if !r.prefetched {
 		return nil
 	}
+
 	width := len(r.base.Columns())
 	r.buffer = r.small[:0]
 	for size := 0; width > 0 && size < prefetchSize; size += width * valueSize {
@@ -43,6 +44,7 @@ func (r *Rows) Prefetch() error {
 		if r.end != nil {
 			break
 		}
+
 		r.buffer = r.buffer[:n+width]
 		for i, value := range row {
 			switch v := value.(type) {
@@ -94,6 +96,7 @@ func (r *Rows) NextResultSet() error {
 	if !ok || r.pending() != nil {
 		return cmp.Or(r.end, io.EOF)
 	}
+
 	r.buffer = nil
 	r.end = nil
 	return sets.NextResultSet()

@@ -32,6 +32,7 @@ var stmtsClosed atomic.Uint64
 func (s *Statements) Open(query string) *Stmt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.open == nil {
 		s.open = map[string]*sharedStmt{}
 	}
@@ -40,6 +41,7 @@ func (s *Statements) Open(query string) *Stmt {
 		shared = &sharedStmt{query: query}
 		s.open[query] = shared
 	}
+
 	shared.users.Add(1)
 	return &Stmt{s, shared}
 }
@@ -55,17 +57,19 @@ func (st *Stmt) Close() {
 	}
 }
 
-// sweep frees the connection's copies of closed statements.
-func (c *Conn) sweep(ctx context.Context) error {
+// sweepStmts frees the connection's copies of closed statements.
+func (c *Conn) sweepStmts(ctx context.Context) error {
 	closed := stmtsClosed.Load()
 	if closed == c.swept {
 		return nil
 	}
 	c.swept = closed
+
 	for shared, st := range c.stmts {
 		if shared.users.Load() > 0 {
 			continue
 		}
+
 		delete(c.stmts, shared)
 		var err error
 		if c.call(ctx, true, func() { err = st.base.Close() }) != nil || err != nil {
@@ -80,12 +84,14 @@ func (c *Conn) sweep(ctx context.Context) error {
 func (b *Borrowed) Prepare(ctx context.Context, st *Stmt, private bool) (driver.Stmt, error) {
 	c, wrapped := b.conn.(*Conn)
 	private = private || !wrapped
+
 	if found := b.private[st]; found != nil {
 		return found, nil
 	}
 	if !private && c.stmts[st.shared] != nil {
 		return c.stmts[st.shared], nil
 	}
+
 	prepared, err := prepare(ctx, b.conn, st.shared.query)
 	switch {
 	case err != nil:

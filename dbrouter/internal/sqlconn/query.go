@@ -16,6 +16,7 @@ func execute(ctx context.Context, conn driver.Conn, stmt string) error {
 			return err
 		}
 	}
+
 	st, err := conn.Prepare(stmt)
 	if err != nil {
 		return err
@@ -42,11 +43,13 @@ func eachRow(ctx context.Context, conn driver.Conn, query string, width int, fn 
 	if !ok {
 		return errors.ErrUnsupported
 	}
+
 	rows, err := q.QueryContext(ctx, query, nil)
 	if err != nil {
 		return err
 	}
 	defer rows.Close()
+
 	for row := make([]driver.Value, len(rows.Columns())); len(row) >= width; {
 		if err := rows.Next(row); err == io.EOF {
 			return nil

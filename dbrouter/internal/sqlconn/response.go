@@ -11,14 +11,14 @@ import (
 // 16 KiB a second. A server shows a session as idle until its whole request has arrived.
 const byteTime = time.Second / (16 << 10)
 
-// A wait describes a call that waits for responses of the server.
+// A wait describes a call that waits for responses of the server. The watchdog times it.
 type wait struct {
 	call    *Call         // or nil, in which case no response is ever overdue
 	timeout time.Duration // for each response
 	OverdueCall
 }
 
-// An OverdueCall is what a Guard is told about a call whose timeout has passed.
+// An OverdueCall describes to a Guard a call whose timeout has passed.
 type OverdueCall struct {
 	Query   string        // empty for a call such as a ping or BEGIN
 	Upload  time.Duration // how much longer its request may take to arrive
@@ -28,10 +28,11 @@ type OverdueCall struct {
 func neverOverdue(query string) wait { return wait{OverdueCall: OverdueCall{Query: query}} }
 
 // waitFor returns the wait of a call. Its timeout is Options.Timeout, unless WithTimeout has raised
-// that. A lower value already is the deadline of each statement, and not of BEGIN or COMMIT.
+// that. A lower value from WithTimeout is already the deadline of each statement, and does not
+// apply to BEGIN or COMMIT.
 func (c *Conn) waitFor(ctx context.Context, query string) wait {
 	call, _ := ctx.(*Call)
-	if call == nil || !c.limited || c.pool.Timeout <= 0 || c.endsInTime(call) {
+	if call == nil || !c.timeoutsApply || c.pool.Timeout <= 0 || c.endsInTime(call) {
 		return neverOverdue(query)
 	}
 

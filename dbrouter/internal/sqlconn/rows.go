@@ -22,38 +22,46 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 	if c.busy(ctx) {
 		return nil, errRowsOpen
 	}
+
+	// A Call from InFlight.Begin stops exposing its Done channel once the query has returned rows.
+	// The driver and the rows must therefore get the context inside it; see Call.Done.
 	call, _ := ctx.(*Call)
-	unwatched := call != nil && !call.tracked && c.tx == nil
+	hidesDone := call != nil && !call.tracked && c.tx == nil
 	sending, tracked, err := c.start(ctx, query, args)
 	if err != nil {
 		return nil, err
 	}
+
 	w := c.statementWait(sending, query, args)
 	defer c.unwatch(c.watch(w))
-	if unwatched && tracked == nil {
+	if hidesDone && tracked == nil {
 		sending = call.Context
 	}
+
 	commits := c.commits(sending, query, false)
 	if commits {
 		defer c.wrote(ctx) // and again when the rows are closed, since it may commit after the last one
 	}
+
 	if c.pool.Blocks && (sending.Done() != nil || c.pool.AtMostOnce) {
 		rows, err = c.readAhead(sending, st, query, args, commits, w)
 	} else if rows, err = c.send(sending, st, query, args); err == nil {
 		rows, err = c.guardRows(sending, query, rows, commits, w)
 	} else {
-		err = c.executed(sending, query, err)
+		err = c.statementError(sending, query, err)
 	}
+
 	if err = c.auditResult(sending, err); err != nil {
-		c.used(sending)
+		c.discardIfEnded(sending)
 		tracked.End()
 		return nil, err
 	}
+
 	c.noteServed()
 	if tracked != nil && c.tx == nil {
 		tracked.outer = Tracked(ctx)
 	}
-	if unwatched {
+	if hidesDone {
 		call.returnedRows.Store(true)
 	}
 	return rows, nil
@@ -83,6 +91,7 @@ func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, co
 	if c.pool.Dialect == dialect.Postgres && !hasResult(rows) {
 		rows = noRows{rows}
 	}
+
 	drains := c.pool.Dialect == dialect.MySQL
 	if drains && len(rows.Columns()) == 0 {
 		// There is nothing to read, but the driver would drop the connection at the next statement
@@ -96,7 +105,8 @@ func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, co
 	if err != nil {
 		return nil, err
 	}
-	c.rows.Store(drains)
+
+	c.rowsOpen.Store(drains)
 	c.streaming = c.pool.Dialect == dialect.Postgres
 
 	guarded := &c.firstRows
@@ -113,6 +123,7 @@ func (r *guardedRows) Next(dest []driver.Value) error {
 	if err := r.ctx.Err(); err != nil {
 		return r.failed(err)
 	}
+
 	r.conn.startWait()
 	defer r.conn.unwatch(r.conn.watch(r.wait))
 	return r.failed(r.base.Next(dest))
@@ -125,6 +136,7 @@ func (r *guardedRows) failed(err error) error {
 	}
 	c := r.conn
 	c.streaming = false
+
 	if err != io.EOF && c.pool.Dialect == dialect.MySQL {
 		if _, coded := dialect.MySQL.Code(err); coded && c.pool.Disconnected(err) {
 			_ = r.drain() // attribute needs the connection
@@ -153,18 +165,21 @@ func (r *guardedRows) Close() error {
 	if r.commits {
 		defer r.conn.wrote(r.ctx)
 	}
+
 	defer Tracked(r.ctx).End()
-	defer r.conn.used(r.ctx)
+	defer r.conn.discardIfEnded(r.ctx)
 	defer r.conn.unwatch(r.conn.watch(r.wait))
 	r.conn.streaming = false
+
 	if !r.drains {
-		ended := r.ctx.Err() != nil // and then the caller has been told
+		ended := r.ctx.Err() != nil // and then the caller knows that
 		err := r.base.Close()
 		if err == nil && r.commits && !ended {
 			err = r.conn.confirm(r.ctx)
 		}
 		return r.conn.auditResult(r.ctx, err)
 	}
+
 	if err := r.drain(); err != nil {
 		return r.failed(err)
 	}
@@ -177,8 +192,9 @@ func (r *guardedRows) drain() error {
 		return nil
 	}
 	r.drained = true
-	r.conn.rows.Store(false)
+	r.conn.rowsOpen.Store(false)
 	r.conn.startWait()
+
 	var err error
 	if e := r.conn.call(r.ctx, true, func() { err = r.base.Close() }); e != nil {
 		return e
@@ -186,7 +202,7 @@ func (r *guardedRows) drain() error {
 	return err
 }
 
-// readAheadRows is how many rows of a blocking driver are read before the caller asks for them.
+// readAheadRows is how many rows of a blocking driver are read before the caller needs them.
 const readAheadRows = 16
 
 // item is a row, or the end of a result set.
@@ -204,7 +220,7 @@ type asyncRows struct {
 	wait     wait
 	columns  []string
 	items    chan item
-	next     chan chan error // asks for the next result set
+	next     chan chan error // requests the next result set
 	stop     chan struct{}
 	finished chan struct{} // the goroutine is gone, base is closed
 	aside    []item        // received by setAside, and not yet by the caller
@@ -225,39 +241,43 @@ func (c *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args
 		stop:     make(chan struct{}),
 		finished: make(chan struct{}),
 	}
+
 	var err error
-	answered := make(chan struct{})
+	responded := make(chan struct{})
 	c.pool.blocked.Go(func() {
 		defer close(r.finished)
 		r.base, err = c.send(ctx, st, query, args)
 		if err == nil {
 			r.columns = copyColumns(r.base)
 		}
-		close(answered)
+		close(responded)
 		if err == nil {
 			r.read()
-			r.closeErr = c.sent(ctx, r.base.Close())
+			r.closeErr = c.errorAfterSend(ctx, r.base.Close())
 			if r.closeErr == nil && commits {
 				r.closeErr = c.confirm(ctx)
 			}
 		}
 	})
+
+	// This wait is like that of Conn.await, but for the first response only.
 	select {
-	case <-answered:
+	case <-responded:
 	case <-ctx.Done():
-		t := time.NewTimer(grace)
+		t := time.NewTimer(cancelGrace)
 		defer t.Stop()
 		select {
-		case <-answered:
+		case <-responded:
 		case <-t.C:
 			close(r.stop)
 			c.abandon(r.finished)
 			return nil, ctx.Err()
 		}
 	}
+
 	if err != nil {
 		<-r.finished
-		return nil, c.sent(ctx, err)
+		return nil, c.errorAfterSend(ctx, err)
 	}
 	c.ahead = r
 	return r, nil
@@ -283,6 +303,8 @@ func (r *asyncRows) setAside(ctx context.Context) bool {
 		if n := len(r.aside); n > 0 {
 			newest = r.aside[n-1]
 		}
+
+		// Receive items until the last one has arrived, and then wait for the goroutine to finish.
 		switch {
 		case newest.more, newest.err == nil && len(r.aside) > readAheadRows:
 			return false
@@ -291,6 +313,7 @@ func (r *asyncRows) setAside(ctx context.Context) bool {
 		default:
 			items = nil
 		}
+
 		select {
 		case it := <-items:
 			r.aside = append(r.aside, it)
@@ -314,18 +337,21 @@ func (r *asyncRows) read() {
 			return false
 		}
 	}
+
 	width := len(r.columns)
 	for {
 		it := item{row: make([]driver.Value, width)}
-		it.err = r.conn.sent(r.ctx, r.base.Next(it.row))
+		it.err = r.conn.errorAfterSend(r.ctx, r.base.Next(it.row))
 		if it.err == io.EOF && r.commits {
 			it.err = cmp.Or(r.conn.confirm(r.ctx), io.EOF)
 		}
+
 		for i, v := range it.row {
 			if b, ok := v.([]byte); ok && it.err == nil {
 				it.row[i] = bytes.Clone(b) // the driver reuses its buffer
 			}
 		}
+
 		sets, ok := r.base.(driver.RowsNextResultSet)
 		it.more = it.err == io.EOF && ok && sets.HasNextResultSet()
 		if !send(it) || (it.err != nil && !it.more) {
@@ -334,12 +360,14 @@ func (r *asyncRows) read() {
 		if it.err == nil {
 			continue
 		}
+
+		// The result set has ended, and another follows. Wait until the caller moves on to it.
 		select {
-		case answer := <-r.next:
-			err := r.conn.sent(r.ctx, sets.NextResultSet())
+		case result := <-r.next:
+			err := r.conn.errorAfterSend(r.ctx, sets.NextResultSet())
 			r.columns = copyColumns(r.base)
 			width = len(r.columns)
-			answer <- err
+			result <- err
 			if err != nil {
 				return
 			}
@@ -355,15 +383,19 @@ func (r *asyncRows) Next(dest []driver.Value) error {
 	return r.conn.auditRowsResult(r.ctx, r.receive(dest))
 }
 
+// receive copies the next row to dest. It returns the end of the result set again and again.
 func (r *asyncRows) receive(dest []driver.Value) error {
 	if err := cmp.Or(r.last.err, r.ctx.Err()); err != nil {
 		return err
 	}
+
 	if len(r.aside) > 0 {
 		r.last, r.aside = r.aside[0], r.aside[1:]
 		copy(dest, r.last.row)
 		return r.last.err
 	}
+
+	// A row that is ready needs no watchdog.
 	select {
 	case it := <-r.items:
 		r.last = it
@@ -371,6 +403,7 @@ func (r *asyncRows) receive(dest []driver.Value) error {
 		return it.err
 	default:
 	}
+
 	defer r.conn.unwatch(r.conn.watch(r.wait))
 	select {
 	case it := <-r.items:
@@ -379,7 +412,9 @@ func (r *asyncRows) receive(dest []driver.Value) error {
 		return it.err
 	case <-r.ctx.Done():
 	}
-	t := time.NewTimer(grace)
+
+	// The driver gets cancelGrace to report the end of the context by itself.
+	t := time.NewTimer(cancelGrace)
 	defer t.Stop()
 	select {
 	case it := <-r.items:
@@ -397,17 +432,20 @@ func (r *asyncRows) Close() error {
 		defer r.conn.wrote(r.ctx)
 	}
 	defer Tracked(r.ctx).End()
+
 	select {
 	case <-r.stop:
 	default:
 		close(r.stop)
 	}
+
 	defer r.conn.unwatch(r.conn.watch(r.wait))
 	// Without a response in time, the goroutine keeps the connection.
 	err := r.conn.await(r.ctx, r.finished)
 	if r.conn.ahead == r {
 		r.conn.ahead = nil
 	}
+
 	if err == nil {
 		err = r.closeErr
 	}
@@ -420,15 +458,17 @@ func (r *asyncRows) NextResultSet() error {
 	if !r.last.more {
 		return io.EOF
 	}
+
 	defer r.conn.unwatch(r.conn.watch(r.wait))
-	answer := make(chan error, 1)
+	result := make(chan error, 1)
 	select {
-	case r.next <- answer:
+	case r.next <- result:
 	case <-r.ctx.Done():
 		return r.conn.explainSilence(r.ctx.Err())
 	}
+
 	select {
-	case err := <-answer:
+	case err := <-result:
 		r.last = item{}
 		return r.conn.auditRowsResult(r.ctx, err)
 	case <-r.ctx.Done():

@@ -43,8 +43,8 @@ func (c *Call) enter(tx *Call) (spared bool) {
 	return spared
 }
 
-// resume precedes each call of the transaction. If that was spared and its connection does not
-// respond, resume cancels it after all.
+// resume precedes each call of the transaction. If CancelBusy has spared the transaction, resume
+// pings its connection, and cancels the transaction after all if that does not respond.
 func (t *guardedTx) resume(call *Call) error {
 	if t.call == nil || !call.enter(t.call) {
 		return nil

@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 )
 
+// guardedStmt wraps a driver's prepared statement, whose calls then run like those of its Conn.
 type guardedStmt struct {
 	base  driver.Stmt
 	query string
@@ -25,6 +26,7 @@ func (s *guardedStmt) Close() error {
 	if !s.conn.pool.Blocks {
 		return s.base.Close()
 	}
+
 	// lib/pq waits for a response, and database/sql passes no context.
 	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
@@ -40,6 +42,7 @@ func (s *guardedStmt) Close() error {
 		w.Untimed = s.conn.isUntimed(s.conn.timingOf(s.query))
 		defer s.conn.unwatch(s.conn.watch(w))
 	}
+
 	var err error
 	if e := s.conn.run(ctx, func() { err = s.base.Close() }); e != nil {
 		return e
@@ -71,6 +74,7 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 		s.conn.auditStatement(ctx, s.query)
 		s.conn.copyArgs(ctx, args)
 	}
+
 	defer tracked.End()
 	return s.conn.exec(ctx, s.query, args, func() (driver.Result, error) { return execStmt(ctx, s.base, args) })
 }

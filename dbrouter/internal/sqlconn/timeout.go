@@ -57,9 +57,11 @@ func (c *Conn) initTimeout(ctx context.Context) (err error) {
 	if err != nil && Lost(err) {
 		return err
 	}
+
 	if t.variable == "" || c.pool.Timeout <= 0 || (t.normal > 0 && t.normal <= c.pool.Timeout) {
 		return nil
 	}
+
 	t.normal = c.pool.Timeout
 	return c.setTimeout(ctx, t.normal)
 }
@@ -85,6 +87,7 @@ func (c *Conn) showTimeout(ctx context.Context) (string, time.Duration, error) {
 			}
 		})
 	})
+
 	if abandoned != nil {
 		return "", 0, abandoned
 	}
@@ -97,11 +100,13 @@ func (c *Conn) setTimeout(ctx context.Context, d time.Duration) error {
 	if d > 0 {
 		ms = min(max(d.Milliseconds(), 1), math.MaxInt32)
 	}
+
 	value := strconv.FormatInt(ms, 10)
 	if c.timeout.variable == mariaDBTimeout {
 		value = fmt.Sprintf("%d.%03d", ms/1000, ms%1000)
 	}
 	set := "SET " + c.timeout.variable + " = " + value
+
 	ctx, tracked, err := c.track(ctx, 0)
 	if err != nil {
 		return err
@@ -126,15 +131,16 @@ func (c *Conn) callTimeout(ctx context.Context) time.Duration {
 	return d
 }
 
-// limit applies the timeout for query. It raises or restores the server's timeout as needed, and
-// returns the duration that the client must enforce, if that is positive.
-func (c *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
+// applyTimeout applies the timeout for query. It raises or restores the server's timeout as needed,
+// and returns the duration that the client must enforce, if that is positive.
+func (c *Conn) applyTimeout(ctx context.Context, query string) (time.Duration, error) {
 	t, d := &c.timeout, c.callTimeout(ctx)
 	want := t.normal
 	if t.normal > 0 && (d < 0 || d > t.normal) {
 		want = d
 		t.changed = true
 	}
+
 	if t.changed && t.current != want {
 		// An aborted transaction refuses SET, but must still get its ROLLBACK TO SAVEPOINT.
 		if err := c.setTimeout(ctx, want); err == nil {
@@ -143,45 +149,53 @@ func (c *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
 			return 0, cmp.Or(ctx.Err(), driver.ErrBadConn)
 		}
 	}
+
 	if c.pool.Dialect == dialect.MySQL {
 		t.expiry.start(want)
 	}
-	if t.changed && (c.is(query, statement.Cleanup) || !c.is(query, statement.KeepsTx)) {
+
+	// A rollback may undo the SET, so the next statement must repeat it.
+	if t.changed && (c.hasFact(query, statement.Cleanup) || !c.hasFact(query, statement.KeepsTx)) {
 		t.current = 0
 	}
+
 	switch {
 	case d != 0, t.variable == postgresTimeout, t.variable == mariaDBTimeout:
 		return d, nil
-	case t.variable == mysqlTimeout && c.onlyReads(query), c.is(query, statement.DDL):
+	case t.variable == mysqlTimeout && c.onlyReads(query), c.hasFact(query, statement.DDL):
 		return 0, nil // schema migrations run on a connection or in a transaction, and may take long
 	case t.variable == mysqlTimeout && c.pool.Timeout > 0:
-		return c.pool.Timeout + grace, nil // the session survives if the server ends a SELECT first
+		return c.pool.Timeout + cancelGrace, nil // the session survives if the server ends a SELECT first
 	}
 	return c.pool.Timeout, nil
 }
 
-// limitOnServer applies the timeout for work that the client cannot time, such as COPY. Unlike
-// limit, it also lowers the server's timeout.
-func (c *Conn) limitOnServer(ctx context.Context) error {
+// applyServerTimeout applies the timeout for work that the client cannot time, such as COPY. Unlike
+// applyTimeout, it also lowers the server's timeout.
+func (c *Conn) applyServerTimeout(ctx context.Context) error {
 	t := &c.timeout
-	if !c.limited || t.variable == "" {
+	if !c.timeoutsApply || t.variable == "" {
 		return nil
 	}
-	d, err := c.limit(ctx, "")
+
+	d, err := c.applyTimeout(ctx, "")
 	if err != nil || (TimeoutOf(ctx) <= 0 && (c.tx == nil || TimeoutOf(c.tx.ctx) <= 0)) || t.current == d {
 		return err
 	}
+
 	t.changed = true
 	t.current = d
 	return c.setTimeout(ctx, d)
 }
 
-// resetTimeout restores the server's timeout before the connection is reused.
+// resetTimeout restores the server's timeout before the connection is reused, unless the next call
+// wants the value that is set.
 func (c *Conn) resetTimeout(ctx context.Context) error {
 	t := &c.timeout
 	if !t.changed || (t.current != 0 && t.current == TimeoutOf(ctx)) {
 		return nil
 	}
+
 	t.changed = false
 	t.current = 0
 	return c.setTimeout(ctx, t.normal)

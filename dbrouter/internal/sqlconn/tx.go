@@ -37,42 +37,49 @@ func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 			return nil, err
 		}
 	}
+
 	var tx driver.Tx
 	var err error
 	if e := c.run(ctx, func() { tx, err = begin(ctx, c.base, opts) }); e != nil {
 		return nil, e
 	}
 	if err != nil {
-		return nil, c.unsent(ctx, err)
+		return nil, c.repeatableError(ctx, err)
 	}
+
 	c.noteServed()
 	c.tx = &guardedTx{base: tx, conn: c, ctx: ctx, readOnly: opts.ReadOnly}
 	tx = c.tx
+
+	// lib/pq begins as READ WRITE, and would go on committing on a master that was made read-only.
 	if c.pool.Blocks && c.pool.AtMostOnce && !opts.ReadOnly {
 		if e := c.run(ctx, func() { err = obeyReadOnly(ctx, c.base) }); e != nil {
 			return nil, e
 		}
 		if err != nil {
 			_ = tx.Rollback()
-			return nil, c.unsent(ctx, err)
+			return nil, c.repeatableError(ctx, err)
 		}
 	}
+
 	if set, restore := c.idleStatements(ctx); set != "" {
 		if e := c.run(ctx, func() { err = execute(ctx, c.base, set) }); e != nil {
 			return nil, e
 		}
 		if err != nil {
 			_ = tx.Rollback()
-			return nil, c.unsent(ctx, err)
+			return nil, c.repeatableError(ctx, err)
 		}
 		c.tx.restore = restore
 	}
+
 	if c.pool.AdmitInTx && c.guard != nil {
 		if err := c.guard.Admit(untracked(ctx)); err != nil {
 			_ = tx.Rollback()
 			return nil, err
 		}
 	}
+
 	c.tx.call = Tracked(ctx)
 	if c.tx.call != nil {
 		c.tx.call.isOpenTx.Store(true)
@@ -87,27 +94,31 @@ func obeyReadOnly(ctx context.Context, conn driver.Conn) error {
 	if !ok {
 		return nil // not lib/pq
 	}
+
 	rows, err := q.QueryContext(ctx, queries.ReadOnlyByDefault, nil)
 	if err != nil {
 		return err
 	}
+
 	setting := make([]driver.Value, 1)
 	err = rows.Next(setting)
 	if err = cmp.Or(err, rows.Close()); err != nil || setting[0] != "on" {
 		return err
 	}
+
 	return execute(ctx, conn, "SET TRANSACTION READ ONLY")
 }
 
+// guardedTx wraps a driver's transaction.
 type guardedTx struct {
 	base driver.Tx
 	conn *Conn
 	ctx  context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
 	call *Call           // or nil
 
-	readOnly bool
-	left     bool   // a statement may have ended the transaction on the server
-	restore  string // a statement that resets the session afterwards, or ""
+	readOnly     bool
+	mayHaveEnded bool   // a statement may have ended the transaction on the server
+	restore      string // a statement that resets the session afterwards, or ""
 }
 
 // Commit writes the commit marker first. Only now has database/sql closed any open rows.
@@ -115,6 +126,7 @@ func (t *guardedTx) Commit() error {
 	if !t.readOnly {
 		defer t.conn.wrote(t.ctx)
 	}
+
 	if t.call != nil && t.call.Marker != "" {
 		if err := execute(t.ctx, t.conn, t.call.Marker); err != nil {
 			if t.Rollback() != nil {
@@ -123,6 +135,7 @@ func (t *guardedTx) Commit() error {
 			return fmt.Errorf("%w: %w", ErrMarker, err)
 		}
 	}
+
 	a := t.conn.audit()
 	err := t.end("COMMIT", func() error {
 		err := t.base.Commit()
@@ -136,6 +149,7 @@ func (t *guardedTx) Commit() error {
 		}
 		return err
 	})
+
 	// A COMMIT that was lost with its connection is no reason to start over, since it may have
 	// arrived.
 	if a != nil && err != nil && !Lost(err) && !t.conn.pool.Disconnected(err) {
@@ -148,12 +162,14 @@ func (t *guardedTx) Rollback() error {
 	if !t.readOnly && t.conn.pool.Dialect == dialect.MySQL {
 		defer t.conn.wrote(t.ctx) // a table without transactions keeps its changes
 	}
+
 	if a := t.conn.audit(); a != nil && !a.unneeded.Load() && t.conn.pool.Dialect == dialect.MySQL {
 		return t.end("ROLLBACK", func() error { return a.rollback(t.ctx, t.conn.base, t.base) })
 	}
 	return t.end("ROLLBACK", t.base.Rollback)
 }
 
+// end calls fn, which sends COMMIT or ROLLBACK as verb says, and then restores the session.
 func (t *guardedTx) end(verb string, fn func() error) error {
 	t.conn.tx = nil
 	t.conn.timeout.current = 0
@@ -176,6 +192,7 @@ func (t *guardedTx) end(verb string, fn func() error) error {
 	}); e != nil {
 		return t.conn.explainSilence(e)
 	}
+
 	if unrestored != nil {
 		t.conn.discard = true
 	}

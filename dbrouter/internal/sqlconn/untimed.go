@@ -8,19 +8,20 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// noteTiming reports whether a statement may outlast the timeout on a working server. c.timing
-// keeps the highest timing until the connection returns to the pool.
+// noteTiming records the timing of a statement, and reports whether it may outlast the timeout on a
+// working server. c.timing keeps the highest timing until the connection returns to the pool.
 func (c *Conn) noteTiming(query string) (untimed bool) {
 	timing := c.timingOf(query)
 	c.timing = max(c.timing, timing)
 	return c.isUntimed(timing)
 }
 
-// timingOf scans the text only if the result matters. PostgreSQL shows a request that is still
-// arriving, which is lost only if the server times it.
+// timingOf returns the timing of query. It scans the text only if the result matters: with
+// EndSilent, and on PostgreSQL. That server shows a request that is still arriving, and such a
+// request counts as lost only if the server times its statement.
 func (c *Conn) timingOf(query string) statement.Timing {
 	matters := c.pool.EndSilent || c.pool.Dialect == dialect.Postgres
-	if !matters || !c.limited {
+	if !matters || !c.timeoutsApply {
 		return statement.Timed
 	}
 	return c.pool.timings.of(c.pool.Dialect, query)

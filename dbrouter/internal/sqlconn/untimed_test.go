@@ -12,7 +12,7 @@ import (
 
 // There are more statements than slots, so they replace each other.
 func TestTimingsAreNotMixedUp(t *testing.T) {
-	c := Conn{pool: NewConnector(Options{Dialect: dialect.Postgres}), limited: true}
+	c := Conn{pool: NewConnector(Options{Dialect: dialect.Postgres}), timeoutsApply: true}
 	for i := range 2 * len(c.pool.timings) {
 		for format, want := range map[string]statement.Timing{
 			"SELECT %d":                  statement.Timed,
@@ -29,7 +29,7 @@ func TestTimingsAreNotMixedUp(t *testing.T) {
 // The dialects disagree about SHOW, so a second scan would give another result.
 func TestRepeatedStatementIsScannedOnce(t *testing.T) {
 	const query = "SHOW a"
-	c := Conn{pool: NewConnector(Options{Dialect: dialect.Postgres, EndSilent: true}), limited: true}
+	c := Conn{pool: NewConnector(Options{Dialect: dialect.Postgres, EndSilent: true}), timeoutsApply: true}
 	require.Equal(t, statement.Timed, c.timingOf(query))
 
 	c.pool.Dialect = dialect.MySQL

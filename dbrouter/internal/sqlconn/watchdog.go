@@ -75,7 +75,8 @@ func (c *Conn) startWatching(w wait) bool {
 	return true
 }
 
-// unwatch ends a wait. It reports an expiry before the call can be retried on another connection.
+// unwatch ends a wait. If the watchdog has ended the call, it calls Options.Silent, so that the
+// idle connections are closed before the call can be retried on one of them.
 func (c *Conn) unwatch(started bool) {
 	if started {
 		c.stopWatching()
@@ -94,7 +95,8 @@ func (c *Conn) stopWatching() {
 	}
 }
 
-// checkWait runs when the timer fires.
+// checkWait runs when the timer fires. It makes an inquiry if one is due, and ends the call if that
+// confirms the previous one.
 func (c *Conn) checkWait() {
 	d := &c.watchdog
 	confirmed := false

@@ -9,7 +9,7 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// WriteObserver is told about the writes on the connections of a pool.
+// WriteObserver is notified of the writes on the connections of a pool.
 type WriteObserver interface {
 	// MayWrite reports whether a query that returns rows may write. Exec always may.
 	MayWrite(ctx context.Context, query string) bool
@@ -17,18 +17,19 @@ type WriteObserver interface {
 	Wrote()
 }
 
-// commits reports whether the observer must be told when a statement ends. It is called before the
-// statement is sent.
+// commits reports whether the observer must be notified when a statement ends. It is called before
+// the statement is sent.
 func (c *Conn) commits(ctx context.Context, query string, exec bool) bool {
-	if c.pool.Writes == nil || !c.limited || (!exec && !c.pool.Writes.MayWrite(ctx, query)) {
+	if c.pool.Writes == nil || !c.timeoutsApply || (!exec && !c.pool.Writes.MayWrite(ctx, query)) {
 		return false
 	}
 	if c.tx == nil {
 		return true
 	}
+
 	// After a COMMIT in the text, or DDL on MySQL, each statement commits by itself.
-	c.tx.left = c.tx.left || !c.is(query, statement.KeepsTx)
-	return c.tx.left
+	c.tx.mayHaveEnded = c.tx.mayHaveEnded || !c.hasFact(query, statement.KeepsTx)
+	return c.tx.mayHaveEnded
 }
 
 // confirm returns an error if a commit that the driver has reported may be incomplete. When a
@@ -61,7 +62,7 @@ func (c *Conn) wrote(ctx context.Context) {
 
 // Raw calls fn with the driver's own connection, and applies the timeout of ctx on the server.
 func (c *Conn) Raw(ctx context.Context, fn func(conn any) error) error {
-	if err := c.limitOnServer(ctx); err != nil {
+	if err := c.applyServerTimeout(ctx); err != nil {
 		return err
 	}
 	defer c.wrote(ctx)

@@ -29,6 +29,7 @@ const lagTimeout = time.Second
 func (r *Router) assess(ctx context.Context, t *topology, s *source, rep probe.Report) error {
 	v := r.recordProbe(ctx, t, s, rep)
 	bytes, age, lagErr := r.measureLag(ctx, t, s, v)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.state.last = rep
@@ -36,18 +37,22 @@ func (r *Router) assess(ctx context.Context, t *topology, s *source, rep probe.R
 	s.state.lagTime = age
 	s.state.lagErr = lagErr
 	s.timeouts = 0
+
 	if s.role == roleMaster {
 		r.noteMasterLocked(s, v)
 		return nil
 	}
+
 	if err := s.checkRoleLocked(t.cfg, v); err != nil {
 		return err
 	}
+
 	bound := t.cfg.MaxLag
 	if s.lagging {
 		// A lagging replica must clearly catch up to return.
 		bound = Lag{bound.Bytes / 2, bound.Time / 2}
 	}
+
 	switch {
 	case v.divergedFrom != "":
 		return v.posErr
@@ -65,11 +70,13 @@ func (r *Router) noteMasterLocked(s *source, v *probeResult) {
 	if id := v.Cluster(); id != 0 && !s.retired.Load() {
 		r.clusterID.Store(id)
 	}
+
 	if v.ReadOnly {
 		s.state.err = errNoMaster
 		s.state.errAt = time.Now()
 		return
 	}
+
 	s.state.err = nil
 	if v.minPos != nil {
 		if s.initialPos == nil {
@@ -88,9 +95,11 @@ func (s *source) checkRoleLocked(cfg *Config, v *probeResult) error {
 		return errPromoted
 	case v.RoleErr != nil:
 		return nil
+	// A replica that accepts writes has been promoted, unless its name now leads to the master.
 	case s.standby && !v.ReadOnly && !v.isMaster:
 		return errPromoted
 	}
+
 	s.standby = s.standby || v.ReadOnly
 	s.deposed = false
 	if !v.ReadOnly && cfg.Pooler {
@@ -109,20 +118,24 @@ func (r *Router) measureLag(ctx context.Context, t *topology, s *source, v *prob
 		s.caughtUpTo.Store(v.Sent.UnixNano())
 		return v.minPos.Behind(v.minPos), 0, nil
 	}
+
 	bytes = -1
 	age = -1
 	if at := v.Applied; v.minPos != nil {
 		sendable := t.master.lastProbe.Load().Sendable
 		if v.OldTimeline {
+			// The standby may report an old timeline, on which it would seem to lack every sample.
 			at = position.WAL(max(at.Timeline(), sendable.Timeline()), at.LSN())
 		}
 		bytes, age = max(at.Behind(sendable), at.Behind(v.Visible)), r.history.lagOf(at)
 	}
+
 	if !s.prober.MeasuresLag(&v.Report) {
 		return bytes, age, nil
 	}
+
 	err = s.withConn(ctx, s.probePool, s.loginTimeout(probeTimeout), func(conn driver.Conn) error {
-		lag, err := s.prober.Lag(ctx, conn, s.slack.Of(lagTimeout))
+		lag, err := s.prober.Lag(ctx, conn, s.testSlack.Of(lagTimeout))
 		if err == nil {
 			age = lag
 			s.caughtUpTo.Store(max(v.Sent.Add(-lag).UnixNano(), 0))

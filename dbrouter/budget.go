@@ -16,14 +16,17 @@ type retryBudget struct {
 // reads, which refills the bucket, and limit is the size of the burst.
 func (b *retryBudget) take(reads uint32, limit int) bool {
 	b.mu.Lock()
+
 	defer b.mu.Unlock()
 	if !b.initialized {
 		b.initialized = true
 		b.tokens = float64(limit)
 		b.reads = reads
 	}
+
 	b.tokens = min(b.tokens+0.1*float64(reads-b.reads), float64(limit))
 	b.reads = reads
+
 	if b.tokens < 1 {
 		return false
 	}

@@ -16,22 +16,26 @@ func (rd *Reader) caughtUpReplica(t *topology, need requirement, tried []*source
 	if rd.search {
 		lists = [2][]*source{t.healthySearch, t.healthyReplicas}
 	}
-	turn := rd.turn.Add(1)
+
+	choice := rd.choices.Add(1)
 	for _, list := range lists {
 		if len(list) == 0 {
 			continue
 		}
-		if len(list) > 1 { // Prefer the replica whose turn it is, to respect the weights.
+
+		// Prefer the replica that is next in the ring, to respect the weights.
+		if len(list) > 1 {
 			ring := t.reads
 			if rd.search {
 				ring = t.searches
 			}
-			if s := ring[turn&uint32(len(ring)-1)]; contains(list, s) && s.satisfies(need) && !contains(tried, s) {
+			if s := ring[choice&uint32(len(ring)-1)]; contains(list, s) && s.satisfies(need) && !contains(tried, s) {
 				return s
 			}
 		}
+
 		for i := range list {
-			if s := list[(turn+uint32(i))%uint32(len(list))]; s.satisfies(need) && !contains(tried, s) {
+			if s := list[(choice+uint32(i))%uint32(len(list))]; s.satisfies(need) && !contains(tried, s) {
 				return s
 			}
 		}
@@ -44,6 +48,7 @@ func (rd *Reader) caughtUpReplica(t *topology, need requirement, tried []*source
 func (rd *Reader) awaitReplica(ctx context.Context, t *topology, need requirement, tried []*source) *source {
 	wait, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
+
 	var candidates []*source
 	for _, s := range t.rotation(rd.search) {
 		if contains(tried, s) || s.lastProbe.Load().lacksPosition() {
@@ -57,6 +62,7 @@ func (rd *Reader) awaitReplica(ctx context.Context, t *topology, need requiremen
 		}
 		candidates = append(candidates, s)
 	}
+
 	// A timeout alone does not show that the replicas lag: a probe or this process may be slow.
 	// behind records that they have all reported an older position.
 	behind := false
@@ -71,6 +77,8 @@ func (rd *Reader) awaitReplica(ctx context.Context, t *topology, need requiremen
 			break
 		}
 	}
+
+	// Remember the position, so that later reads do not wait for these replicas in vain.
 	if behind && ctx.Err() == nil {
 		for _, s := range candidates {
 			if !s.satisfies(need) {
@@ -98,6 +106,7 @@ func (r *Router) firstCaughtUp(ctx context.Context, candidates []*source, need p
 		cases[i] = reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(probes[i].done)}
 	}
 	cases[len(candidates)] = reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(ctx.Done())}
+
 	for range candidates {
 		i, _, _ := reflect.Select(cases)
 		if i == len(candidates) {

@@ -26,25 +26,30 @@ func (r *Router) Check(ctx context.Context) error {
 	if t.closed {
 		return ErrClosed
 	}
+
 	fail := func(err error, remedy string) error {
 		return health.Failure(fmt.Errorf("dbrouter: check: %w", err), remedy)
 	}
+
 	if t.dialect == dialect.SQLite {
 		if err := r.Replica().GetContext(ctx, new(int), "SELECT 1"); err != nil {
 			return fail(t.read.wrap("DataSource", err), "check that the file can be read and its disk is not full")
 		}
 		return nil
 	}
+
 	if t.masterErr != nil {
 		return fail(t.masterErr, "make all data sources but the master read only, "+
 			"or take the others out of the configuration and reload")
 	}
+
 	m := t.master.stats()
 	if !m.Healthy || m.Standby {
 		text := fmt.Sprintf("master %q: %s", m.Address, cmp.Or(m.LastError, "it must pass another probe"))
 		return fail(&sourceError{text, t.master.networkError()},
 			"start the database, or set DataSource to the server that accepts writes and reload")
 	}
+
 	var errs []error
 	var remedies []string
 	for _, s := range t.sources() {
@@ -53,6 +58,7 @@ func (r *Router) Check(ctx context.Context) error {
 			problems = []problem{{st.LastError, "start the replica, or take it out of the configuration " +
 				"and reload; reads are served by the other sources meanwhile"}}
 		}
+
 		for _, l := range problems {
 			errs = append(errs, fmt.Errorf("dbrouter: check: %s %q: %s", s.role, s.name, l.text))
 			if !slices.Contains(remedies, l.remedy) {
@@ -63,6 +69,7 @@ func (r *Router) Check(ctx context.Context) error {
 	if len(errs) == 0 {
 		return nil
 	}
+
 	err := errors.Join(errs...)
 	remedy := strings.Join(remedies, "; ")
 	if t.master.loginErr.Load() != nil && m.Pool.OpenConnections == 0 {
@@ -84,10 +91,12 @@ func (r *Router) CheckPool(ctx context.Context) error {
 	if t.closed {
 		return ErrClosed
 	}
+
 	pool := t.master.db.Stats()
 	if t.dialect == dialect.SQLite || pool.InUse < pool.MaxOpenConnections {
 		return nil
 	}
+
 	ctx, cancel := cpulag.WithTimeout(ctx, checkPoolTimeout)
 	defer cancel()
 	if conn, err := t.master.db.Conn(ctx); err == nil {
@@ -100,13 +109,15 @@ func (r *Router) CheckPool(ctx context.Context) error {
 	return nil
 }
 
-// problem is something that does not work on a source although its probes succeed.
+// A problem is something that does not work on a source although its probes succeed.
 type problem struct{ text, remedy string }
 
+// problems returns the problems of s. It uses the results of the last probes, and does no I/O.
 func (s *source) problems(t *topology) (all []problem) {
 	add := func(remedy, format string, args ...any) {
 		all = append(all, problem{redactIn(fmt.Sprintf(format, args...), s.dsn), remedy})
 	}
+
 	v, replicated := s.lastProbe.Load(), len(t.replicas)+len(t.search) > 0
 	if err := s.loginErr.Load(); err != nil {
 		add("check the credentials and the server's connection limit", "new connections fail: %v", *err)
@@ -114,6 +125,7 @@ func (s *source) problems(t *topology) (all []problem) {
 	if v.RoleErr != nil && (replicated || t.cfg.RoleQuery != "") {
 		add("set or correct RoleQuery", "its role is unknown, so a failover may go unnoticed: %v", v.RoleErr)
 	}
+
 	if s.role == roleMaster {
 		if replicated && s.ambiguous() {
 			add("give DataSource a name that leads to one server, then call Recycle",
@@ -121,6 +133,7 @@ func (s *source) problems(t *topology) (all []problem) {
 		}
 		return all
 	}
+
 	if run := s.failures.Load(); run != nil && run.count >= maxFailures && time.Since(run.at) < failureTTL {
 		add("check the replica's schema and the user's privileges there",
 			"all recent reads have failed: %v", run.last)
@@ -129,6 +142,7 @@ func (s *source) problems(t *topology) (all []problem) {
 		add("list each replica under its own name", "the name leads to several servers: MaxLag is "+
 			"enforced for only one, and sessions read from the master unless their server can be verified")
 	}
+
 	s.mu.Lock()
 	measured := s.state.lagTime >= 0
 	lagErr := s.state.lagErr
@@ -136,6 +150,7 @@ func (s *source) problems(t *topology) (all []problem) {
 	if lagErr != nil {
 		add("set or correct LagQuery", "%v", lagErr)
 	}
+
 	master := t.master.lastProbe.Load().minPos
 	switch {
 	case v.isMaster:

@@ -13,24 +13,24 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// claim is a server's report on whether it can be the master.
-type claim struct {
+// A candidacy is a server's report on whether it can be the master.
+type candidacy struct {
 	dsn      string
 	writable bool
 	pos      position.Position
 	server   string // the server's identity; empty if unknown
 }
 
-// claimOf returns the claim in a probe's result. A server whose role is unknown can stay the
-// master, but cannot become it.
-func claimOf(dsn string, incumbent bool, rep probe.Report, err error) claim {
+// candidacyOf returns the candidacy in a probe's result. A server whose role is unknown can stay
+// the master, but cannot become it.
+func candidacyOf(dsn string, incumbent bool, rep probe.Report, err error) candidacy {
 	writable := err == nil && !rep.ReadOnly && (rep.RoleErr == nil || incumbent)
-	return claim{dsn, writable, rep.Written, rep.Server}
+	return candidacy{dsn, writable, rep.Written, rep.Server}
 }
 
 // duplicates reports whether c comes from the same server as other, which accepts writes. Two data
 // sources that lead to one server are one master.
-func (c claim) duplicates(other claim) bool {
+func (c candidacy) duplicates(other candidacy) bool {
 	return other.writable && c.server != "" && c.server == other.server
 }
 
@@ -47,12 +47,13 @@ func (c claim) duplicates(other claim) bool {
 // To outrank is to have been promoted later; see [position.Position.Outranks]. On PostgreSQL, a
 // server that does not outrank lastKnown is a former master that has come back, and is never
 // picked.
-func pickMaster(d dialect.Dialect, current claim, lastKnown position.Position, others []claim) (to int, conflict bool) {
+func pickMaster(d dialect.Dialect, current candidacy, lastKnown position.Position, others []candidacy) (to int, conflict bool) {
 	best := -1
 	for i, o := range others {
 		if !o.writable || o.duplicates(current) || slices.ContainsFunc(others[:i], o.duplicates) {
 			continue
 		}
+
 		if current.writable {
 			// Only PostgreSQL's timelines distinguish a former master from a server that has just
 			// been promoted.
@@ -61,9 +62,11 @@ func pickMaster(d dialect.Dialect, current claim, lastKnown position.Position, o
 			}
 			continue
 		}
+
 		if d == dialect.Postgres && len(lastKnown) > 0 && !o.pos.Outranks(lastKnown) {
 			continue // a former master
 		}
+
 		switch {
 		case best < 0 || o.pos.Outranks(others[best].pos):
 			best = i
@@ -72,6 +75,7 @@ func pickMaster(d dialect.Dialect, current claim, lastKnown position.Position, o
 			conflict = true
 		}
 	}
+
 	if conflict {
 		return -1, true
 	}
@@ -86,10 +90,12 @@ func locateMaster(ctx context.Context, cfg *Config, l layout, timeout time.Durat
 	if err != nil || !cfg.FollowMaster || d == dialect.SQLite {
 		return l, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, cfg.slack.Of(timeout))
+
+	ctx, cancel := context.WithTimeout(ctx, cfg.testSlack.Of(timeout))
 	defer cancel()
+
 	all := l.all()
-	claims, errs := make([]claim, len(all)), make([]error, len(all))
+	candidacies, errs := make([]candidacy, len(all)), make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, dsn := range all {
 		wg.Go(func() {
@@ -99,34 +105,37 @@ func locateMaster(ctx context.Context, cfg *Config, l layout, timeout time.Durat
 				return
 			}
 			defer s.close()
+
 			rep, err := s.probeOn(ctx, s.probePool, timeout, timeout)
-			claims[i], errs[i] = claimOf(dsn, false, rep, err), cmp.Or(err, rep.RoleErr)
-			if claims[i].writable {
-				time.AfterFunc(cfg.slack.Of(firstDialTimeout), cancel)
+			candidacies[i], errs[i] = candidacyOf(dsn, false, rep, err), cmp.Or(err, rep.RoleErr)
+			if candidacies[i].writable {
+				time.AfterFunc(cfg.testSlack.Of(firstDialTimeout), cancel)
 			}
 		})
 	}
 	wg.Wait()
-	to, conflict := pickMaster(d, claims[0], nil, claims[1:])
+
+	to, conflict := pickMaster(d, candidacies[0], nil, candidacies[1:])
 	switch {
 	case conflict:
-		return l, twoMastersError(claims)
+		return l, twoMastersError(candidacies)
 	case to >= 0:
 		return l.promote(all[to+1]), nil
 	}
+
 	if errs[0] != nil {
 		return l, errs[0]
 	}
-	if !claims[0].writable {
+	if !candidacies[0].writable {
 		return l, errNoMaster
 	}
 	return l, nil
 }
 
 // twoMastersError returns an ErrTwoMasters that names the servers that accept writes.
-func twoMastersError(claims []claim) error {
+func twoMastersError(candidacies []candidacy) error {
 	var names []string
-	for _, c := range claims {
+	for _, c := range candidacies {
 		if c.writable {
 			names = append(names, Redact(c.dsn))
 		}

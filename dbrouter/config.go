@@ -147,7 +147,7 @@ type Config struct {
 	SlowQuery      time.Duration // log slower statements at level Warn; 0 disables it
 	Logger         *slog.Logger  // nil: slog.Default()
 
-	slack *stretch.Slack
+	testSlack *stretch.Slack // see testslack.go
 }
 
 // Lag bounds how far a replica may be behind the master. A replica that exceeds a bound returns to
@@ -160,6 +160,7 @@ type Lag struct {
 	Time time.Duration
 }
 
+// withDefaults returns cfg with its defaults, and with its own copies of the slices.
 func (cfg Config) withDefaults() Config {
 	number := func(v *int, def int) {
 		if *v == 0 {
@@ -171,6 +172,7 @@ func (cfg Config) withDefaults() Config {
 			*v = def
 		}
 	}
+
 	number(&cfg.MaxOpenConns, 100)
 	number(&cfg.MaxIdleConns, 50)
 	cfg.MaxIdleConns = min(cfg.MaxIdleConns, cfg.MaxOpenConns)
@@ -186,13 +188,15 @@ func (cfg Config) withDefaults() Config {
 	if cfg.MaxLag.Bytes == 0 {
 		cfg.MaxLag.Bytes = 8 << 20
 	}
+
 	cfg.TokenKey = slices.Clone(cfg.TokenKey)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	if cfg.slack == nil {
-		cfg.slack = new(stretch.Slack)
+	if cfg.testSlack == nil {
+		cfg.testSlack = new(stretch.Slack)
 	}
+
 	cfg.ReplicaFunctions = slices.Clone(cfg.ReplicaFunctions)
 	cfg.DataSourceReplicas = slices.Clone(cfg.DataSourceReplicas)
 	cfg.DataSourceSearchReplicas = slices.Clone(cfg.DataSourceSearchReplicas)

@@ -25,14 +25,15 @@ const (
 	forReads                 // for a replica, where no statement may write
 )
 
-// newConnector returns the connector of a data source. hosts is nil unless that has several
-// hosts. If the driver ignores contexts, the connector refuses to dial while
-// maxAbandoned connections are stuck in calls to a frozen server.
+// newConnector returns the connector of a data source. hosts is nil unless that has several hosts.
+// If the driver ignores contexts, the connector refuses to dial while maxAbandoned connections are
+// stuck in calls to a frozen server.
 func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, setup [][]string, maxAbandoned int) (*sqlconn.Connector, error) {
 	d, err := dialect.Of(cfg.DriverName)
 	if err != nil {
 		return nil, err
 	}
+
 	c := sqlconn.Options{
 		DSN:            dsn,
 		Dialect:        d,
@@ -41,13 +42,14 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 		Timeout:        cfg.QueryTimeout,
 		Pooler:         cfg.Pooler,
 		EndSilent:      cfg.EndSilentCalls,
-		AliveTimeout:   func() time.Duration { return cfg.slack.Of(aliveTimeout) },
+		AliveTimeout:   func() time.Duration { return cfg.testSlack.Of(aliveTimeout) },
 		AtMostOnce:     p == forWrites && d == dialect.Postgres,
 		CloseAbandoned: p == forProbes && cfg.Pooler,
 		AdmitInTx:      p == forReads && cfg.Pooler,
 		Disconnected:   func(err error) bool { return builtinFault(d, err) == FaultConnection },
 		Replica:        p == forReads && d != dialect.SQLite,
 	}
+
 	if p == forWrites {
 		c.UnknownOutcome = unknownOutcome
 	}
@@ -56,19 +58,23 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 			return sqlscan.ChangesSession(d, query, args...)
 		}
 	}
+
 	if c.Base, err = baseConnector(cfg, d, dsn); err != nil {
 		return nil, err
 	}
+
 	// A wrapper hides the driver's type, so the name "postgres" is taken to mean lib/pq.
 	c.Blocks = (cfg.Connector != nil && cfg.DriverName == "postgres") || ignoresContext(c.Base.Driver())
 	// lib/pq returns driver.ErrBadConn for a read that the server has terminated, which would then
 	// run twice more on the same replica.
 	c.AtMostOnce = c.AtMostOnce || (c.Replica && c.Blocks)
+
 	if hosts != nil {
 		// Connections that are stuck on one host must not keep the pool from the others.
 		c.Base = hosts.Wrap(c.Base, maxAbandoned)
 		c.MaxAbandoned = maxAbandoned * (hosts.Len() + 1)
 	}
+
 	return sqlconn.NewConnector(c), nil
 }
 
@@ -81,6 +87,8 @@ func baseConnector(cfg *Config, d dialect.Dialect, dsn string) (driver.Connector
 		}
 		return c, nil
 	}
+
+	// database/sql offers no other way to find a registered driver by its name.
 	db, err := sql.Open(cfg.DriverName, dsn)
 	if err != nil {
 		return nil, &sourceError{datasource.Unparsable(d, err), err}
@@ -89,6 +97,7 @@ func baseConnector(cfg *Config, d dialect.Dialect, dsn string) (driver.Connector
 	if err := db.Close(); err != nil {
 		return nil, err
 	}
+
 	dc, ok := registered.(driver.DriverContext)
 	if !ok {
 		return plainConnector{registered, dsn}, nil

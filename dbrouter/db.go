@@ -54,8 +54,8 @@ type searchKey struct{}
 // [Router.Search] go. [UseMaster] takes precedence.
 func UseSearch(ctx context.Context) context.Context {
 	rt := routeOf(ctx)
-	if rt != nil && rt.current { // A cache's Load has chosen the search replicas itself.
-		ctx = withRoute(ctx, func(rt *route) { rt.current = false })
+	if rt != nil && rt.prefersMaster { // A cache's Load has chosen the search replicas itself.
+		ctx = withRoute(ctx, func(rt *route) { rt.prefersMaster = false })
 	}
 	return context.WithValue(ctx, searchKey{}, true)
 }
@@ -92,13 +92,17 @@ func (s *handleSlot) get(r *Router, rd *Reader, replicaClass sqlscan.Class) *sql
 	if s.current != nil && s.current.open.Err() == nil {
 		return s.current.db
 	}
+
 	h := &handle{r: r, reader: rd, replicaClass: replicaClass}
 	h.open, h.close = context.WithCancel(r.ctx)
 	h.db = sql.OpenDB(h)
 	h.db.SetMaxIdleConns(1024) // an idle handleConn holds no server connection
+
+	// Close the *sql.DB when the router is closed, or at once if it has been.
 	if !r.spawn(func() { <-h.open.Done(); _ = h.db.Close() }) {
 		_ = h.db.Close()
 	}
+
 	s.current = h
 	return h.db
 }
@@ -134,6 +138,7 @@ func (h *handle) closed(c *handleConn) {
 	if n == h.expired.Load() || !h.renewals.CompareAndSwap(c.renewals, c.renewals+1) {
 		return
 	}
+
 	h.expired.Store(n)
 	for _, s := range h.r.top.Load().sources() {
 		s.conns.Renew()

@@ -40,17 +40,20 @@ func (c *handleConn) ResetSession(ctx context.Context) error {
 	return nil
 }
 
+// IsValid ends the checkout, and gives the real connection back to its pool.
 func (c *handleConn) IsValid() bool {
 	if c.exposed {
 		c.noteWrite()
 	}
+
 	c.release()
 	c.checkout = checkout{}
 	c.pooled = true
 	return true
 }
 
-// Close finds a connection still held only after driver.ErrBadConn, which asks to end the session.
+// Close ends the checkout like IsValid. It finds a connection still held only after
+// driver.ErrBadConn, which asks to end the session.
 func (c *handleConn) Close() error {
 	if c.held != nil {
 		c.held.Discard()
@@ -58,6 +61,7 @@ func (c *handleConn) Close() error {
 	if c.pooled { // database/sql may hold its lock while it closes a connection that it never used
 		c.h.closed(c)
 	}
+
 	c.IsValid()
 	return nil
 }
@@ -80,7 +84,7 @@ func (c *handleConn) join(ctx context.Context) {
 	}
 }
 
-// noteWrite tells the connection's sessions that a write may have been committed.
+// noteWrite records in the connection's sessions that a write may have been committed.
 func (c *handleConn) noteWrite() {
 	if c.owner != nil {
 		c.owner.noteWrite()
@@ -116,6 +120,7 @@ func (c *handleConn) exec(ctx context.Context, req sqlconn.Request) (driver.Resu
 	if c.h.ofReader() {
 		op.class = c.h.r.classOf(ctx, req.Query)
 	}
+
 	defer op.end()
 	err := c.run(ctx, &op)
 	return op.result, err
@@ -128,6 +133,8 @@ func (c *handleConn) query(ctx context.Context, req sqlconn.Request) (driver.Row
 	if err := c.run(ctx, &op); err != nil {
 		return nil, err
 	}
+
+	// The rows take the contexts over, so that the deferred end leaves them running.
 	rows.writes = c.mayWrite(&op)
 	rows.scope = op.scope
 	op.scope = scope{}
@@ -188,6 +195,7 @@ func (c *handleConn) PrepareContext(ctx context.Context, query string) (driver.S
 	st := &handleStmt{c, query, c.h.statements.Open(query)}
 	op := operation{kind: opPrepare, Request: st.request(nil), class: c.h.r.classOf(ctx, query)}
 	defer op.end()
+
 	if err := c.run(ctx, &op); err != nil {
 		st.prepared.Close()
 		return nil, err
@@ -232,7 +240,7 @@ func (s *handleStmt) Close() error {
 	return s.c.held.CloseStmt(s.prepared)
 }
 
-// The other blocks recognize a router by these methods.
+// The other parts recognize a router by these methods.
 var (
 	_ serving.RoutedConn   = (*handleConn)(nil)
 	_ serving.RoutedMaster = (*Master)(nil)

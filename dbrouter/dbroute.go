@@ -78,6 +78,7 @@ func (c *handleConn) pinned() bool { return c.bound || c.tx != nil }
 // run routes op and performs it, with the same retries as a Reader or the Master.
 func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
 	t := c.h.r.top.Load()
+
 	// Rows and the statements of pinned connections normally rely on the server's timeout.
 	if op.kind != opBegin {
 		directQuery := op.kind == opQuery && !t.cfg.Pooler
@@ -98,23 +99,25 @@ func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
 		err = c.runOnMaster(ctx, op)
 	}
 
+	// A first Prepare binds nothing, because each execution is routed separately.
 	if op.kind == opPrepare {
 		if !c.used {
 			c.release()
 		}
-		return final(err)
+		return hideBadConn(err)
 	}
 
+	// A call on the master may leave state in its session, so the later calls stay there.
 	c.used = true
 	if c.held != nil && c.source.role == roleMaster {
 		c.bound = !c.h.ofReader() || op.class == sqlscan.Write
 		c.wrote = !op.onlyReads()
 	}
-	return final(err)
+	return hideBadConn(err)
 }
 
-// final returns err in a form on which database/sql does not start the call over.
-func final(err error) error {
+// hideBadConn returns err in a form on which database/sql does not start the call over.
+func hideBadConn(err error) error {
 	if errors.Is(err, driver.ErrBadConn) {
 		return finalError{err}
 	}
@@ -130,6 +133,7 @@ func (e finalError) Is(target error) bool {
 	return target != driver.ErrBadConn && errors.Is(e.error, target)
 }
 
+// suitsReplica reports whether op, on a connection that is not pinned, is routed as a read.
 func (c *handleConn) suitsReplica(t *topology, op *operation) bool {
 	prefersMaster := c.used || op.kind == opPing
 	switch {
@@ -143,6 +147,7 @@ func (c *handleConn) suitsReplica(t *topology, op *operation) bool {
 	return op.class <= c.h.replicaClass
 }
 
+// runRead performs op on the source that a Reader would choose, with a Reader's retries.
 func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 	rd := c.h.reader
 	query := op.Query
@@ -188,6 +193,7 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 	return read.end(ctx, query, nil, nil)
 }
 
+// runOnMaster performs op on the master, with the retries of Master.
 func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 	if c.h.reader != nil && c.h.reader.noMaster {
 		return c.h.r.top.Load().noReplica()
@@ -253,6 +259,7 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 	if err == nil && op.kind == opQuery && s.dialect != dialect.SQLite {
 		err = op.prefetch(t, s)
 	}
+
 	if err != nil {
 		fault := t.classify(err)
 		if c.held != nil && fault == FaultConnection && s.dialect != dialect.SQLite {
@@ -301,8 +308,10 @@ func (op *operation) prefetch(t *topology, s *source) error {
 	return err
 }
 
+// perform sends op once on the held connection.
 func (c *handleConn) perform(ctx context.Context, op *operation) (err error) {
 	if g, ok := c.held.Guard().(*connGuard); ok && op.need.asOf != 0 {
+		// The guard checks that the server behind this connection has the router's writes.
 		g.need = op.need
 		defer func() { g.need = requirement{} }()
 	}
@@ -340,8 +349,11 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 	if op.kind == opBegin {
 		ctx = op.track(ctx, c.source)
 	}
+
 	began := time.Now()
 	err := c.perform(ctx, op)
+
+	// A transaction whose first statement is refused can start again on the new master.
 	if tx := c.tx; tx != nil && tx.untouched {
 		if err != nil && !contextEnded(ctx) && tx.canRestart(t, op, err) {
 			err = tx.restart(ctx, op, err)
@@ -373,7 +385,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 	return err
 }
 
-// report tells the router if an error on a pinned connection means that its source has failed or
+// report notifies the router if an error on a pinned connection means that its source has failed or
 // has been demoted. A program that writes only in transactions gives no other sign of that.
 func (c *handleConn) report(err error) Fault {
 	t := c.h.r.top.Load()

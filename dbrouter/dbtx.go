@@ -22,10 +22,12 @@ func (c *handleConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 		op.class = sqlscan.Write
 	}
 	defer op.end()
+
 	untouched := !c.used && !opts.ReadOnly
 	if err := c.run(ctx, &op); err != nil {
 		return nil, err
 	}
+
 	c.tx = &handleTx{
 		c:         c,
 		readOnly:  opts.ReadOnly,
@@ -51,6 +53,7 @@ func (tx *handleTx) adopt(begin *operation) {
 	tx.failed = nil
 	tx.scope = begin.scope
 	begin.scope = scope{}
+
 	if ctx, ok := tx.ctx.(*abortableContext); ok {
 		call := tx.call
 		tx.unwatch = context.AfterFunc(call, func() {
@@ -69,6 +72,8 @@ func (tx *handleTx) end() {
 	tx.scope.end()
 }
 
+// handleTx is a transaction of a handle. Until its first statement has run, restart can replace the
+// server's transaction below it.
 type handleTx struct {
 	scope
 	c        *handleConn
@@ -88,11 +93,13 @@ func (tx *handleTx) Commit() error {
 		_ = tx.Rollback()
 		return cause
 	}
+
 	defer tx.finish()
 	err := tx.base.Commit()
 	if err == nil {
 		return nil
 	}
+
 	lost := (tx.c.report(err) == FaultConnection && !dialect.NotSent(err)) || tx.call.Aborted() != nil
 	if lost && !tx.readOnly {
 		return unknownOutcome(err)
@@ -108,15 +115,18 @@ func (tx *handleTx) Rollback() error {
 	return tx.base.Rollback()
 }
 
+// finish follows the commit or the rollback, and records the transaction in its sessions.
 func (tx *handleTx) finish() {
 	tx.end()
 	if ctx, ok := tx.ctx.(*abortableContext); ok {
 		ctx.cancel(nil)
 	}
+
 	if tx.failed != nil {
 		tx.c.bound = false // a sql.Conn takes a new connection for its next call
 	}
 	tx.c.tx = nil
+
 	if !tx.readOnly {
 		tx.c.noteWrite()
 	} else if tx.session != nil && tx.c.source != nil {
@@ -130,6 +140,7 @@ func (tx *handleTx) canRestart(t *topology, op *operation, err error) bool {
 	if !tx.untouched || t.cfg.MasterWait <= 0 || t.dialect == dialect.SQLite {
 		return false
 	}
+
 	switch fault := t.masterFault(err); {
 	case tx.call.Aborted() != nil:
 		return false
@@ -148,18 +159,22 @@ func (tx *handleTx) restart(ctx context.Context, op *operation, err error) error
 	wait, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(tx.ctx, cancel)()
+
 	w := c.h.r.master.begin(ctx, resultTx, op.Query)
 	for w.s = c.source; ; {
+		// Give up the refused transaction. It counts as failed until adopt takes over a new one.
 		if tx.base != nil {
 			_ = tx.base.Rollback()
 			tx.end()
 			c.held.Discard()
 		}
 		c.release()
-		tx.base, tx.scope, tx.failed = nil, scope{}, final(err)
+		tx.base, tx.scope, tx.failed = nil, scope{}, hideBadConn(err)
+
 		if !w.retry(wait, &err) {
-			return final(err)
+			return hideBadConn(err)
 		}
+
 		begin := operation{kind: opBegin, opts: tx.opts}
 		if _, err = w.pool(wait); err == nil {
 			err = c.attempt(tx.ctx, w.t, w.s, &begin)
@@ -168,6 +183,7 @@ func (tx *handleTx) restart(ctx context.Context, op *operation, err error) error
 			w.call = begin.call
 			continue
 		}
+
 		tx.adopt(&begin)
 		if err = c.perform(ctx, op); err == nil || !tx.canRestart(w.t, op, err) {
 			return err

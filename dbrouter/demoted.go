@@ -20,6 +20,7 @@ func (r *Router) awaitSuccessor(ctx context.Context, s *source) error {
 	if ctx.Value(pingKey{}) != nil {
 		return errPingOnly
 	}
+
 	if limit := min(successorWait, r.top.Load().cfg.MasterWait); limit > 0 && !s.retired.Load() {
 		wait, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -31,6 +32,7 @@ func (r *Router) awaitSuccessor(ctx context.Context, s *source) error {
 			}
 		}
 	}
+
 	r.mu.Lock() // install retires a source before it publishes the next
 	defer r.mu.Unlock()
 	if s.retired.Load() || r.top.Load().closed {
@@ -53,7 +55,8 @@ func (s *source) pingNow(ctx context.Context) error {
 	return err
 }
 
-// A vacancy is a search's evidence that the master has no successor.
+// A vacancy is a search's evidence that the master has no successor: every candidate has been
+// probed since the master last failed, and none could be chosen.
 type vacancy struct {
 	asOf atomic.Pointer[time.Time] // when the oldest of its probes began; nil without evidence
 	// lastFailure is when a probe of the master last failed. Earlier probes of the others do not
@@ -66,12 +69,14 @@ func (v *vacancy) update(current, redialed *candidate, others []*candidate) {
 	if current.err != nil {
 		v.lastFailure = time.Now()
 	}
+
 	oldest := current.asOf
 	for _, cand := range append([]*candidate{redialed}, others...) {
 		if cand.asOf.Before(oldest) {
 			oldest = cand.asOf
 		}
 	}
+
 	if oldest.After(v.lastFailure) {
 		v.asOf.Store(&oldest)
 	} else {

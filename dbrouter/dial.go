@@ -31,6 +31,7 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 	defer cancelSetup()
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
+
 	began := time.Now()
 	timeout := firstDialTimeout
 	for tries := 0; ; tries++ {
@@ -38,26 +39,32 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 		if errors.Is(err, ErrTwoMasters) {
 			return nil, err
 		}
-		t, e := newTopology(cfg, l, nil, nil)
-		if e != nil {
-			return nil, e
+
+		t, configErr := newTopology(cfg, l, nil, nil)
+		if configErr != nil {
+			return nil, configErr
 		}
+
 		if err == nil && cfg.FollowMaster {
 			err = t.dial(setup, n, timeout)
 		} else if err == nil {
 			err = t.dial(ctx, n, timeout)
 		}
+
 		// A retry does not help with a wrong password, database or data source.
 		transient := func(err error) bool {
 			return t.classify(err) != FaultNone || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errNoMaster)
 		}
+
 		if err != nil && masterOptional && t.dialect != dialect.SQLite && transient(err) && ctx.Err() == nil {
 			t.discard(nil)
 			return openReplicas(ctx, cfg, l, err)
 		}
+
 		if errors.Is(err, context.DeadlineExceeded) {
 			timeout = sqlconn.DialTimeout // the server's logins may be slow
 		}
+
 		remedy := "start that database or correct DataSource"
 		if err == nil {
 			if err = t.createReceipts(setup); err == nil {
@@ -65,11 +72,13 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 			}
 			remedy = "ConfirmCommits needs the table of dbrouter.Migrations: create it, and let the user read and write it"
 		}
+
 		t.discard(nil)
 		permanent := !transient(err)
 		if !permanent {
 			_ = backoff.Sleep(ctx, backoff.Delay(tries, 100*time.Millisecond, time.Second))
 		}
+
 		if permanent || ctx.Err() != nil {
 			return nil, &sourceError{
 				err: err,
@@ -87,6 +96,7 @@ func openReplicas(ctx context.Context, cfg *Config, l layout, why error) (*topol
 	if err != nil {
 		return nil, err
 	}
+
 	t.exclude(t.master, why)
 	t.masterUnseen = true
 	t.dialReplicas(ctx, firstDialTimeout).Wait()
@@ -97,14 +107,16 @@ func openReplicas(ctx context.Context, cfg *Config, l layout, why error) (*topol
 func (t *topology) dial(ctx context.Context, n int, timeout time.Duration) error {
 	replicas, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	wg := t.dialReplicas(replicas, timeout)
 	err := t.master.connectAndProbe(ctx, n, timeout)
 	if err == nil {
 		// A slower replica joins the rotation later, when it responds to its monitor.
-		defer time.AfterFunc(t.cfg.slack.Of(replicaDialGrace), cancel).Stop()
+		defer time.AfterFunc(t.cfg.testSlack.Of(replicaDialGrace), cancel).Stop()
 	} else {
 		cancel()
 	}
+
 	wg.Wait()
 	return err
 }
@@ -134,22 +146,25 @@ func (t *topology) exclude(s *source, err error) {
 
 // connectAndProbe opens n connections and stores the source's first probe for assessAll.
 func (s *source) connectAndProbe(ctx context.Context, n int, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, s.slack.Of(timeout))
+	ctx, cancel := context.WithTimeout(ctx, s.testSlack.Of(timeout))
 	defer cancel()
 	if s.dialect == dialect.SQLite {
 		return s.warm(ctx, n)
 	}
+
 	var rep probe.Report
 	var probeErr error
 	var wg sync.WaitGroup
 	if s.role != roleMaster { // the read-only sessions of its pool would hide the role
 		wg.Go(func() { rep, probeErr = s.probeOn(ctx, s.probePool, timeout, timeout) })
 	}
+
 	err := s.warm(ctx, n)
 	if s.role == roleMaster && err == nil { // a full server may have no connection for probes
 		rep, probeErr = s.probeOn(ctx, s.db.DB, timeout, timeout)
 	}
 	wg.Wait()
+
 	if err = cmp.Or(err, probeErr); err == nil {
 		s.lastProbe.Store(&probeResult{Report: rep, posErr: errUnprobed})
 	}
@@ -161,9 +176,11 @@ func (r *Router) assessAll(ctx context.Context, t *topology) {
 	if t.dialect == dialect.SQLite {
 		return
 	}
+
 	if !t.masterUnseen {
 		_ = r.assess(ctx, t, t.master, t.master.lastProbe.Load().Report) // never excludes a master
 	}
+
 	var wg sync.WaitGroup
 	for _, s := range t.sources()[1:] {
 		if s.inRotation() {
@@ -183,14 +200,17 @@ func (t *topology) inherit(old *topology) {
 	if t.layout.master != old.layout.master {
 		return
 	}
+
 	for _, s := range t.sources()[1:] {
 		for _, o := range old.sources()[1:] {
 			if s.dsn != o.dsn {
 				continue
 			}
+
 			o.mu.Lock()
 			s.standby = s.standby || o.standby
 			o.mu.Unlock()
+
 			if v, last := *s.lastProbe.Load(), o.lastProbe.Load(); v.SameServer(&last.Report) {
 				v.divergedFrom = last.divergedFrom
 				s.lastProbe.Store(&v)

@@ -12,6 +12,7 @@ func (cfg Config) sessionSetup(d dialect.Dialect, readOnly bool) [][]string {
 	if cfg.Pooler && d != dialect.SQLite {
 		return nil
 	}
+
 	var groups [][]string
 	stmt := ""
 	if readOnly && cfg.ReadOnlySession != nil {
@@ -31,6 +32,7 @@ func (cfg Config) sessionSetup(d dialect.Dialect, readOnly bool) [][]string {
 			stmt = "PRAGMA query_only = 1"
 		}
 	}
+
 	if stmt != "" {
 		groups = append(groups, []string{stmt})
 	}
@@ -41,9 +43,11 @@ func (cfg Config) sessionSetup(d dialect.Dialect, readOnly bool) [][]string {
 // transactions take the write lock at BEGIN, the journal is a write-ahead log, and a statement
 // waits 5 s for another process's lock.
 func sqliteSource(driverName, dsn string) string {
-	if path, _, _ := strings.Cut(dsn, "?"); strings.HasPrefix(path, "file:") { // SQLite would end the path at a #, and open another file
+	// SQLite would end the path at a #, and open another file.
+	if path, _, _ := strings.Cut(dsn, "?"); strings.HasPrefix(path, "file:") {
 		dsn = strings.ReplaceAll(path, "#", "%23") + dsn[len(path):]
 	}
+
 	has := func(words ...string) bool {
 		for _, w := range words {
 			if strings.Contains(strings.ToLower(dsn), w) {
@@ -52,22 +56,26 @@ func sqliteSource(driverName, dsn string) string {
 		}
 		return false
 	}
+
 	var add []string
 	if !has("_txlock") {
 		add = append(add, "_txlock=immediate")
 	}
+
 	pragma := func(name, value string) string {
 		if driverName == "sqlite3" {
 			return "_" + name + "=" + value
 		}
 		return "_pragma=" + name + "(" + value + ")"
 	}
+
 	if !has("busy_timeout", "_timeout") {
 		add = append(add, pragma("busy_timeout", "5000"))
 	}
 	if !has("journal_mode", "_journal", ":memory:", "mode=memory", "mode=ro", "immutable") {
 		add = append(add, pragma("journal_mode", "WAL"))
 	}
+
 	if len(add) == 0 {
 		return dsn
 	}

@@ -24,7 +24,8 @@ import (
 //
 // A search starts (startDiscovery) when a call or a probe finds the master unavailable or
 // read-only, when its data source leads to a newly promoted server or away from a silent one, or
-// when a replica accepts writes and FollowMaster is set. The search keeps probing three kinds of candidate:
+// when a replica accepts writes and FollowMaster is set. The search keeps probing three kinds of
+// candidate:
 //
 //   - current: the master, on its probe connections;
 //   - redialed: the master's data source on new connections, which may reach another server
@@ -88,10 +89,12 @@ func (r *Router) startDiscovery() *discovery {
 	if t == nil || t.closed || t.dialect == dialect.SQLite || r.discovery != nil {
 		return r.discovery
 	}
+
 	d := &discovery{since: time.Now(), done: make(chan struct{})}
 	r.discovery = d
 	r.wg.Go(func() {
 		r.discoverMaster(d)
+
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.discovery = nil
@@ -123,30 +126,32 @@ type candidate struct {
 	probed     bool
 	timeouts   int // consecutive probes that timed out
 	err        error
-	claim
+	candidacy
 }
 
 // probe probes the candidate through its pool, so that the pool has a connection if it is adopted.
-func (cand *candidate) probe(ctx context.Context, t *topology) (claim, error) {
+func (cand *candidate) probe(ctx context.Context, t *topology) (candidacy, error) {
 	if cand.redial {
 		cand.pool.dropIdle(t.cfg)
 	}
+
 	login := cmp.Or(cand.replica, t.master).loginTimeout(probeTimeout)
 	rep, err := cand.pool.probeOn(ctx, cand.pool.db.DB, login, probeTimeout)
 	if err == nil {
 		cand.pool.lastProbe.Store(masterResult(rep))
 	}
-	c := claimOf(cand.pool.dsn, cand.replica == nil, rep, err)
+
+	c := candidacyOf(cand.pool.dsn, cand.replica == nil, rep, err)
 	if cand.replica != nil && cand.replica.isDeposed() {
 		c.writable = false // a former master that came back without becoming a replica
 	}
 	return c, err
 }
 
-// record stores the result of a probe. A server that accepted writes keeps that claim until
+// record stores the result of a probe. A server that accepted writes keeps that candidacy until
 // maxTimeouts probes in a row have timed out. Otherwise, one slow response during a conflict would
 // make the other server look like the only master.
-func (cand *candidate) record(c claim, err error) {
+func (cand *candidate) record(c candidacy, err error) {
 	cand.probing = false
 	cand.probed = true
 	cand.err = err
@@ -155,7 +160,8 @@ func (cand *candidate) record(c claim, err error) {
 	} else if cand.timeouts++; cand.writable && cand.timeouts < cand.pool.maxTimeouts() {
 		return
 	}
-	cand.claim = c
+
+	cand.candidacy = c
 	if cand.timeouts != 1 {
 		cand.asOf = cand.probeStart
 	}
@@ -178,7 +184,7 @@ func (cand *candidate) ready(eager bool) bool {
 // candidateResult is the outcome of one probe of a candidate.
 type candidateResult struct {
 	candidate *candidate
-	claim     claim
+	candidacy candidacy
 	err       error
 }
 
@@ -190,12 +196,14 @@ func (r *Router) discoverMaster(d *discovery) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	t := r.top.Load()
 	lastKnown := r.history.latest()
 
 	results := make(chan candidateResult, 16)
 	current := &candidate{pool: t.master}
 	var adopted *source // the pool that became the master's, and must stay open
+
 	newCandidate := func(dsn string, replica *source) *candidate {
 		pool, err := newSource(t.cfg, t.dialect, roleMaster, "DataSource", dsn)
 		if err != nil {
@@ -204,11 +212,13 @@ func (r *Router) discoverMaster(d *discovery) {
 		pool.gate = cmp.Or(replica, t.master).gate
 		return &candidate{pool: pool, replica: replica}
 	}
+
 	redialed := newCandidate(t.layout.master, nil)
 	if redialed == nil {
 		return
 	}
 	redialed.redial = true
+
 	var others []*candidate
 	if t.cfg.FollowMaster {
 		var dsns []string
@@ -221,6 +231,7 @@ func (r *Router) discoverMaster(d *discovery) {
 			}
 		}
 	}
+
 	pools := []*source{redialed.pool}
 	for _, cand := range others {
 		pools = append(pools, cand.pool)
@@ -232,17 +243,19 @@ func (r *Router) discoverMaster(d *discovery) {
 			}
 		}
 	}()
+
 	dns := watchDNS(ctx, &wg, t.master.dsn)
+
 	start := func(cand *candidate) {
 		cand.probing = true
 		cand.probeStart = time.Now()
 		wg.Go(func() {
-			var c claim
+			var c candidacy
 			var err error
 			if cand == current {
 				var rep probe.Report
 				rep, err = t.master.probe(ctx)
-				c = claimOf(t.layout.master, true, rep, err)
+				c = candidacyOf(t.layout.master, true, rep, err)
 			} else {
 				c, err = cand.probe(ctx, t)
 			}
@@ -252,6 +265,7 @@ func (r *Router) discoverMaster(d *discovery) {
 			}
 		})
 	}
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	conflict := false
@@ -266,21 +280,26 @@ func (r *Router) discoverMaster(d *discovery) {
 			if now.closed || now.generation != t.generation {
 				return // Close, Reconfigure or Recycle came first
 			}
+
 			eager := time.Since(d.since) <= max(t.cfg.MasterWait, minEagerSearch)
 			for _, cand := range append([]*candidate{current}, others...) {
 				if cand.ready(eager) {
 					start(cand)
 				}
 			}
+
+			// The last probe may be stuck in the pooler's queue; see maxPoolerRedials.
 			if t.cfg.Pooler && redialed.probing && poolerRedials < maxPoolerRedials {
 				poolerRedials++
 				redialed = &candidate{pool: redialed.pool, redial: true}
 			}
+
 			failed := redialed.probed && redialed.err != nil
 			due := dns.multiHost || current.writable || failed || time.Since(redialed.probeStart) > redialInterval
 			if due && redialed.ready(eager) {
 				start(redialed)
 			}
+
 			interval := discoveryInterval
 			if conflict || time.Since(d.since) > longOutage {
 				interval = slowDiscoveryInterval
@@ -294,13 +313,14 @@ func (r *Router) discoverMaster(d *discovery) {
 			redialed = &candidate{pool: redialed.pool, redial: true}
 			start(redialed)
 		case s := <-results:
-			s.candidate.record(s.claim, s.err)
+			s.candidate.record(s.candidacy, s.err)
 			// The pooler has no server, which also settles the earlier probe that is stuck in its
 			// queue.
 			if s.candidate.pool == redialed.pool && dialect.PoolerLostServer(s.err) && current.probing && !current.probeStart.After(s.candidate.probeStart) {
 				current.probed = true
 				current.writable = false
 			}
+
 			var done bool
 			adopted, done = r.evaluateCandidates(t, lastKnown, current, redialed, others, &conflict)
 			if done {
@@ -311,38 +331,41 @@ func (r *Router) discoverMaster(d *discovery) {
 	}
 }
 
-// evaluateCandidates acts on the candidates' latest claims. It reports whether discovery is done,
-// and returns the pool that has become the master's, if any. hadConflict holds the previous call's
+// evaluateCandidates acts on the latest candidacies. It reports whether discovery is done, and
+// returns the pool that has become the master's, if any. hadConflict holds the previous call's
 // verdict on two masters, and is updated.
 func (r *Router) evaluateCandidates(t *topology, lastKnown position.Position, current, redialed *candidate, others []*candidate, hadConflict *bool) (adopted *source, done bool) {
-	best := current.claim
+	best := current.candidacy
 	if !best.writable && redialed.writable {
-		best = redialed.claim
+		best = redialed.candidacy
 	}
-	claims := make([]claim, len(others))
+
+	candidacies := make([]candidacy, len(others))
 	allProbed := current.probed
 	for i, cand := range others {
-		claims[i] = cand.claim
+		candidacies[i] = cand.candidacy
 		allProbed = allProbed && cand.probed
 	}
 	if !current.probed {
 		return nil, false // the master may only be slow to respond
 	}
-	to, conflict := pickMaster(t.dialect, best, lastKnown, claims)
+
+	to, conflict := pickMaster(t.dialect, best, lastKnown, candidacies)
 	if conflict != *hadConflict {
 		*hadConflict = conflict
 		var err error
 		if conflict {
-			err = twoMastersError(append([]claim{best}, claims...))
+			err = twoMastersError(append([]candidacy{best}, candidacies...))
 		}
 		r.setMasterErr(t, err)
 	}
+
 	switch {
 	case conflict:
 		return nil, false
 	case to >= 0:
-		return r.switchMaster(t, t.layout.promote(claims[to].dsn), others[to].pool)
-	case current.writable && !t.master.promotedSinceOpen(current.pos) && !t.master.strands(current.server):
+		return r.switchMaster(t, t.layout.promote(candidacies[to].dsn), others[to].pool)
+	case current.writable && !t.master.promotedSinceOpen(current.pos) && !t.master.hasLeftSilentServer(current.server):
 		return nil, allProbed // wait for the others, which may accept writes too
 	case redialed.writable:
 		return r.switchMaster(t, t.layout, redialed.pool)
@@ -359,6 +382,7 @@ func (r *Router) setMasterErr(t *topology, err error) {
 	if now.closed || now.generation != t.generation {
 		return
 	}
+
 	next := *now
 	next.masterErr = err
 	r.top.Store(&next)
@@ -378,11 +402,14 @@ func (r *Router) switchMaster(was *topology, l layout, pool *source) (adopted *s
 	if old.closed || old.generation != was.generation {
 		return nil, true
 	}
+
 	t, err := newTopology(old.cfg, l, old, pool)
 	if err != nil {
 		r.log(old).Warn("cannot switch to the new master", "source", Redact(l.master), "error", err)
 		return nil, false
 	}
+
+	// What the router knows about each replica may not hold beside the new master.
 	for _, s := range t.sources()[1:] {
 		if !contains(old.sources(), s) {
 			s.exclude(errors.New("it was the master, and has not been seen as a replica yet"))
@@ -398,6 +425,7 @@ func (r *Router) switchMaster(was *topology, l layout, pool *source) (adopted *s
 			defer s.requestProbe()
 		}
 	}
+
 	r.install(t.withRotation())
 	r.log(t).Info("switched to a new master", "source", t.master.name, "generation", r.top.Load().generation)
 	return pool, true

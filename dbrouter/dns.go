@@ -29,6 +29,7 @@ func watchDNS(ctx context.Context, wg *sync.WaitGroup, dsn string) *dnsWatcher {
 	w := &dnsWatcher{changed: make(chan struct{}, 1)}
 	hosts := datasource.Hosts(dsn)
 	w.multiHost = len(hosts) > 1
+
 	for _, h := range hosts {
 		name, _, err := net.SplitHostPort(h)
 		if err != nil {
@@ -38,6 +39,7 @@ func watchDNS(ctx context.Context, wg *sync.WaitGroup, dsn string) *dnsWatcher {
 			w.names = append(w.names, name)
 		}
 	}
+
 	// A simulated host has no address. If a synctest bubble made the process's first lookup, the
 	// resolver's state would belong to it, and any lookup outside it would crash.
 	if len(w.names) > 0 && !datasource.IsSimulated(dsn) {
@@ -54,6 +56,7 @@ func (w *dnsWatcher) watch(ctx context.Context) {
 			last = found
 			wake.Send(w.changed)
 		}
+
 		interval := dnsInterval
 		if time.Since(began) > 10*time.Minute {
 			interval = slowDiscoveryInterval
@@ -66,6 +69,7 @@ func (w *dnsWatcher) watch(ctx context.Context) {
 func (w *dnsWatcher) resolve(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	var all []string
 	for _, n := range w.names {
 		addrs, err := net.DefaultResolver.LookupHost(ctx, n)
@@ -74,6 +78,7 @@ func (w *dnsWatcher) resolve(ctx context.Context) []string {
 		}
 		all = append(all, addrs...)
 	}
+
 	slices.Sort(all)
 	return all
 }

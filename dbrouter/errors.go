@@ -63,6 +63,7 @@ func classify(cfg *Config, d dialect.Dialect, err error) Fault {
 	if sqlconn.FromProgram(err) {
 		return FaultNone
 	}
+
 	if c := cfg.Classify; c != nil {
 		if f := c(err); f != FaultNone {
 			return f

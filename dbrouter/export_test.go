@@ -60,7 +60,7 @@ func WatchDNS(ctx context.Context, wg *sync.WaitGroup, dsn string) <-chan struct
 func (r *Router) CachedBytes() int { return r.classes.Size() }
 
 // Claim returns a server's claim to be the master.
-func Claim(writable bool, at Position) claim { return claim{writable: writable, pos: at} }
+func Claim(writable bool, at Position) candidacy { return candidacy{writable: writable, pos: at} }
 
 // PickMaster exports pickMaster.
 var PickMaster = pickMaster
@@ -72,7 +72,7 @@ type Budget = retryBudget
 func (b *retryBudget) Take(reads uint32, limit int) bool { return b.take(reads, limit) }
 
 // Claims returns an empty list of claims, whose type tests cannot name.
-func Claims() []claim { return nil }
+func Claims() []candidacy { return nil }
 
 // CallsInFlight returns the number of calls that the router can cancel.
 func (r *Router) CallsInFlight() (n int) {
@@ -103,9 +103,9 @@ func WriteMarks(probed func()) (note func(), await func(context.Context) error) 
 func (r *Router) RestoreTimeouts(t *testing.T, i int) {
 	t.Helper()
 	s := r.top.Load().sources()[i]
-	s.slack.Set(false)
+	s.testSlack.Set(false)
 	_, _ = r.freshProbe(s).wait(t.Context())
-	for range 2 { // the first result may come from a probe that had already read the slack
+	for range 2 { // the first result may come from a probe that had already read testSlack
 		began := time.Now()
 		timing.Eventually(t, func() bool {
 			s.requestProbe()

@@ -18,7 +18,7 @@ const (
 	failureTTL  = time.Minute
 )
 
-// failures is a run of reads that a server answered with errors.
+// failures is a run of reads to which a server has responded with errors.
 type failures struct {
 	count int
 	last  error
@@ -90,9 +90,10 @@ func (s *source) retryLogin(ctx context.Context) error {
 	if s.loginErr.Load() == nil {
 		return nil
 	}
+
 	if s.inRotation() { // do not delay the next probe for long
 		var cancel context.CancelFunc
-		ctx, cancel = cpulag.WithTimeout(ctx, s.slack.Of(s.loginTimeout(probeTimeout)))
+		ctx, cancel = cpulag.WithTimeout(ctx, s.testSlack.Of(s.loginTimeout(probeTimeout)))
 		defer cancel()
 	}
 	return s.login(ctx)

@@ -26,7 +26,7 @@ import (
 //	down     a probe fails with an error other than FaultBusy or FaultRetry
 //	         maxTimeouts probes in a row time out
 //	         a call on a replica loses its connection or cannot log in (reportFailure)
-//	         a replica was promoted, has diverged or is otherwise unfit for reads (assess)
+//	         a replica was promoted, has diverged or must not serve reads for another reason (assess)
 //	lagging  a replica exceeds MaxLag; its probes are good again at half of MaxLag
 //	up       probesToRecover good probes, with no event of the rows above between them
 //
@@ -55,7 +55,7 @@ const (
 
 var errNoMaster = errors.New("it is a replica or read-only and accepts no writes: call Reconfigure with the master's data source")
 
-// monitor probes one source until ctx ends: every MonitorInterval, and when requestProbe asks.
+// monitor probes one source until ctx ends: every MonitorInterval, and after requestProbe.
 func (r *Router) monitor(ctx context.Context, s *source) {
 	// The jitter spreads the first probes of the sources.
 	timer := time.NewTimer(rand.N(r.top.Load().cfg.MonitorInterval/4 + 1))
@@ -65,14 +65,16 @@ func (r *Router) monitor(ctx context.Context, s *source) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-s.kick:
+		case <-s.probeRequests:
 		}
+
 		began := time.Now()
 		next := r.checkHealth(ctx, s)
 		if gap := minProbeInterval - time.Since(began); gap > 0 && next > 0 {
 			// A burst of failed calls must not become a burst of probes.
 			_ = backoff.Sleep(ctx, gap)
 		}
+
 		if ctx.Err() != nil {
 			return
 		}
@@ -85,6 +87,7 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	t := r.top.Load()
 	interval := t.cfg.MonitorInterval
 	next := interval - interval/8 + rand.N(interval/4+1)
+
 	timeout := probeTimeout
 	switch s.timeoutCount() {
 	case 0:
@@ -93,14 +96,17 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	default: // No call waits for this probe, and it may need a new connection on a busy machine.
 		timeout = 2 * probeTimeout
 	}
+
 	login := s.loginTimeout(timeout)
 	if (s.timeoutCount()-s.maxTimeouts())%4 == 1 {
 		login = sqlconn.DialTimeout // logins may have become slow
 	}
+
 	rep, err := s.probeOn(ctx, s.probePool, login, timeout)
 	if ctx.Err() != nil {
 		return next
 	}
+
 	timedOut := errors.Is(err, context.DeadlineExceeded)
 	switch {
 	case err == nil:
@@ -119,27 +125,31 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 		r.markDown(t, s, err, false)
 		return next
 	}
+
 	t = r.top.Load()
-	unfit := r.assess(ctx, t, s, rep)
+	unusable := r.assess(ctx, t, s, rep)
 	if s.role == roleMaster {
 		r.retryMasterLogin(ctx, s)
 	} else if err := s.retryLogin(ctx); err != nil && t.classifyOn(s, err) != FaultBusy {
-		unfit = err
+		unusable = err
 	}
 	if ctx.Err() != nil {
 		return next
 	}
-	if unfit != nil {
-		r.markDown(t, s, unfit, false)
-		if errors.Is(unfit, errPromoted) && t.cfg.FollowMaster {
+
+	if unusable != nil {
+		r.markDown(t, s, unusable, false)
+		if errors.Is(unusable, errPromoted) && t.cfg.FollowMaster {
 			r.startDiscovery()
 		}
 		return next
 	}
+
 	r.logProblems(t, s)
 	if s.role == roleMaster && (rep.ReadOnly || s.promotedSinceOpen(rep.Written)) {
 		r.startDiscovery()
 	}
+
 	if !r.markUp(t, s) {
 		return interval / 4 // probe sooner while the source recovers
 	}
@@ -185,6 +195,7 @@ func (r *Router) reportFailure(s *source, err error) {
 	if s.retired.Load() {
 		return
 	}
+
 	if s.role == roleMaster || s.role == roleRead {
 		s.noteError(err)
 		if s.role == roleMaster {
@@ -213,12 +224,14 @@ func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 		s.state.downSince = time.Now()
 	}
 	s.mu.Unlock()
+
 	if hung && s.role != roleMaster {
 		s.inFlight.CancelBusy()
 	}
 	if changed || lags {
 		r.publishHealth(s)
 	}
+
 	if was {
 		r.log(t).Warn("data source out of rotation", "role", string(s.role), "source", s.name, "error", redactIn(err.Error(), s.dsn))
 		if !lags && !errors.Is(err, errPromoted) {
@@ -244,6 +257,7 @@ func (r *Router) markUp(t *topology, s *source) bool {
 		}
 		return true
 	}
+
 	s.goodProbes++
 	if s.goodProbes < probesToRecover {
 		s.mu.Unlock()
@@ -251,9 +265,11 @@ func (r *Router) markUp(t *topology, s *source) bool {
 	}
 	lagged := s.lagging
 	s.mu.Unlock()
+
 	if !lagged {
 		s.dropIdle(t.cfg) // they date from the outage, and may be dead
 	}
+
 	s.mu.Lock()
 	s.healthy = true
 	s.lagging = false
@@ -263,6 +279,7 @@ func (r *Router) markUp(t *topology, s *source) bool {
 		s.state.err = nil
 	}
 	s.mu.Unlock()
+
 	r.publishHealth(s)
 	r.log(t).Info("data source back in rotation", "role", string(s.role), "source", s.name, "after", out.Round(time.Millisecond))
 	return true

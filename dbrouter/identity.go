@@ -44,12 +44,14 @@ func (ss *serverSet) responded(server string) {
 	}
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
+
 	now := time.Now()
 	for other, at := range ss.seen {
 		if now.Sub(at) > balancedTTL {
 			delete(ss.seen, other)
 		}
 	}
+
 	_, known := ss.seen[server]
 	if known && server != ss.latest {
 		ss.balancedUntil.Store(now.Add(balancedTTL).UnixNano())
@@ -63,6 +65,7 @@ func (ss *serverSet) probed(server string) (replaced bool) {
 	if server == "" {
 		return false
 	}
+
 	ss.responded(server)
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -117,6 +120,7 @@ type connGuard struct {
 func (s *source) connected(ctx context.Context, conn *sqlconn.Conn, login time.Duration) (sqlconn.Guard, error) {
 	s.loginTime.Store(int64(login))
 	g := &connGuard{s: s, conn: conn, connected: time.Now()}
+
 	if !s.pooler {
 		id, err := s.prober.Identify(ctx, conn, sqlconn.DialTimeout)
 		if r := s.router.Load(); err == nil && id.ReadOnly && s.role == roleMaster && r != nil {
@@ -125,11 +129,13 @@ func (s *source) connected(ctx context.Context, conn *sqlconn.Conn, login time.D
 		if err != nil {
 			return nil, err
 		}
+
 		g.server = id.Server
 		g.session = cmp.Or(id.Session, conn.MySQLSession())
 		s.servers.responded(g.server)
 		s.servers.count(g.server, 1)
 	}
+
 	s.loginErr.Store(nil)
 	return g, nil
 }
@@ -141,20 +147,24 @@ func (g *connGuard) Admit(ctx context.Context) error {
 	if g.s.role == roleMaster || g.querying {
 		return nil
 	}
+
 	rt, r := routeOf(ctx), g.s.router.Load()
 	if r == nil || (g.need.asOf == 0 && (rt == nil || (rt.session == nil && rt.stale == 0))) {
 		return nil
 	}
+
 	g.querying = true
 	defer func() { g.querying = false }()
 	if g.need.asOf != 0 {
 		_, err := g.verify(ctx, r, g.need, nil)
 		return err
 	}
+
 	if rt.stale > 0 {
 		_, err := g.verify(ctx, r, r.staleRequirement(ctx, r.top.Load(), rt.stale), nil)
 		return err
 	}
+
 	tr := rt.session.tracker(r)
 	previous := tr.lastServer.Load()
 	if previous != nil && previous.source != g.s {
@@ -174,6 +184,7 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 	if v.lacksPosition() && need.asOf == 0 {
 		return g.server, nil
 	}
+
 	server = g.server
 	if server == "" {
 		id, err := s.prober.Identify(ctx, g.conn, sqlconn.DialTimeout)
@@ -183,28 +194,35 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 		server = id.Server
 		s.servers.responded(server)
 	}
+
 	if (s.pooler || v.minPos == nil) && s.servers.several() {
 		return "", errBehind // neither an identity nor a lag can be tied to this read
 	}
+
 	switched := previous != nil && previous.server != server
 	if !switched && server == v.Server && s.satisfiesAt(v, need) {
 		return server, nil
 	}
+
 	if s.pooler {
 		return "", errBehind
 	}
+
 	t := r.top.Load()
 	if switched {
+		// The master has everything that the previous server may have shown.
 		now, err := r.freshProbe(t.master).wait(ctx)
 		if err != nil || now.minPos == nil {
 			return "", errBehind
 		}
 		need.pos = now.minPos
 	}
+
 	rep, err := s.prober.Probe(ctx, g.conn, sqlconn.DialTimeout)
 	if err != nil {
 		return "", err
 	}
+
 	v = r.verifyPosition(ctx, t, s, rep)
 	if v.minPos == nil || need.byTime || !v.minPos.Covers(need.pos) {
 		return "", errBehind

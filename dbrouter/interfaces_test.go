@@ -23,7 +23,7 @@ import (
 )
 
 // A wrapper hides the optional interfaces that it does not know. When this test fails, forward the
-// new one in package sqlconn and in dbconn.go, and then list it here.
+// new one in package sqlconn and in db_conn.go, and then list it here.
 func TestDriverInterfacesAreKnown(t *testing.T) {
 	t.Parallel()
 	known := strings.Fields(`

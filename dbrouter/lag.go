@@ -39,18 +39,21 @@ type history struct {
 
 const maxSamples = 600
 
+// add records a probe of the master. It ignores one that was sent before the newest sample.
 func (h *history) add(rep *probe.Report) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := len(h.samples); n > 0 && rep.Sent.Before(h.samples[n-1].sent) {
 		return
 	}
+
 	if n := len(h.samples); n > 0 && !rep.Written.Covers(h.samples[n-1].written) {
 		h.samples = h.samples[:0] // a failover has lost the old master's last writes
 	}
 	if len(h.samples) == maxSamples {
 		h.samples = append(h.samples[:0], h.samples[maxSamples/3:]...)
 	}
+
 	replayable := rep.Sendable
 	if rep.MidRecord && !replayable.Covers(rep.Written) { // use the last known end of a flushed record
 		replayable = nil
@@ -61,6 +64,7 @@ func (h *history) add(rep *probe.Report) {
 			}
 		}
 	}
+
 	h.samples = append(h.samples, sample{rep.Sent, rep.Written, replayable})
 }
 
@@ -82,6 +86,7 @@ func (h *history) lagOf(at position.Position) time.Duration {
 	if at == nil || len(h.samples) == 0 {
 		return -1
 	}
+
 	// Positions only grow, so a binary search finds the first sample that is not covered.
 	low, high := 0, len(h.samples)
 	for low < high {
@@ -91,6 +96,7 @@ func (h *history) lagOf(at position.Position) time.Duration {
 			high = mid
 		}
 	}
+
 	if low == len(h.samples) {
 		return 0
 	}

@@ -47,8 +47,8 @@ type masterCall struct {
 	waited       bool          // the call has waited for a master before
 	call         *sqlconn.Call // lets the router cancel the current attempt, or nil
 
-	onlyReads bool // the call is known not to write
-	resends   int
+	onlyReads bool          // the call is known not to write
+	resends   int           // the attempts that count against maxResends
 	dialing   time.Duration // spent on logins that timed out
 }
 
@@ -77,6 +77,7 @@ func (c *masterCall) canRetry(f Fault, err error) bool {
 	return c.onlyReads && c.resends <= maxResends
 }
 
+// begin starts a call on the current master.
 func (m *Master) begin(ctx context.Context, res resultKind, query string) masterCall {
 	c := masterCall{m: m, t: m.r.top.Load(), tr: m.r.trackerOf(ctx), query: query, result: res}
 	if c.t.timed {
@@ -96,9 +97,11 @@ func (c *masterCall) pool(ctx context.Context) (*sqlx.DB, error) {
 		if c.t.fenced == nil || c.onlyReads {
 			return c.s.db, nil
 		}
+
 		if err := c.awaitFence(ctx); err != nil {
 			return nil, err
 		}
+
 		if t := c.m.r.top.Load(); t != c.t {
 			c.t = t
 		} else {
@@ -153,6 +156,8 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 	if *err == nil {
 		return false
 	}
+
+	// A call that finds its pool closed has not begun, and can move to the pool's successor.
 	r := c.m.r
 	if sqlconn.DriverText(*err) == poolClosedText {
 		if c.s.retired.Load() && c.poolRetries < 10 {
@@ -163,10 +168,12 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		*err = r.closedError(*err)
 		return false
 	}
+
 	if contextEnded(ctx) {
 		c.s.requestProbe()
 		return false
 	}
+
 	fault := c.t.masterFault(*err)
 	if aborted == sqlconn.ErrSilent && (c.result == resultTx || c.result == resultConn) {
 		c.resends++ // canRetry does not bound these calls, and the next connection may be silent too.
@@ -175,6 +182,8 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 			return false
 		}
 	}
+
+	// The router has canceled the attempt, because it has given up the master or the connection.
 	if aborted != nil {
 		if c.canRetry(fault, *err) {
 			c.t = r.top.Load()
@@ -183,10 +192,12 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		*err = unknownOutcome(aborted)
 		return false
 	}
+
 	if loginTimedOut(*err) && c.mayRedial() {
 		c.t = r.top.Load()
 		return true
 	}
+
 	switch fault {
 	case FaultConnection:
 		c.s.counts.failed.Add(1)
@@ -201,6 +212,7 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		*err = markPartial(c.t.dialect, c.query, *err)
 		return false
 	}
+
 	if !c.canRetry(fault, *err) {
 		if fault == FaultReadOnly {
 			*err = &partialError{*err}
@@ -237,6 +249,7 @@ func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	if c.t.cfg.MasterWait <= 0 || c.t.dialect == dialect.SQLite || (!c.waitDeadline.IsZero() && time.Now().After(c.waitDeadline)) {
 		return false
 	}
+
 	connbudget.NoteBorrowing(ctx, true)
 	defer connbudget.NoteBorrowing(ctx, false)
 
@@ -245,13 +258,16 @@ func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	if until := since.Add(c.t.cfg.MasterWait); c.waitDeadline.IsZero() || until.Before(c.waitDeadline) {
 		c.waitDeadline = until
 	}
+
 	timer := time.NewTimer(time.Until(c.waitDeadline))
 	defer timer.Stop()
+
 	// If the call has waited before, it failed although discovery had found a master. Do not spin.
 	if c.waited && backoff.Sleep(ctx, masterRetryInterval) != nil {
 		return false
 	}
 	c.waited = true
+
 	select {
 	case <-c.t.superseded:
 	case <-discovered:
@@ -260,6 +276,7 @@ func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	}
+
 	c.t = r.top.Load()
 	return !c.t.closed
 }
@@ -279,6 +296,7 @@ func (r *Router) failedWithoutEffect(ctx context.Context, t *topology, query str
 	if !unknown && (errors.Is(err, t.masterErr) || repeatable(t.dialect, query, fault, err)) {
 		return true
 	}
+
 	noResponse := unknown || fault == FaultConnection || (contextEnded(ctx) && !errors.Is(err, sql.ErrNoRows))
 	return noResponse && r.classOf(ctx, query) < sqlscan.Doubtful
 }
@@ -292,6 +310,7 @@ func (c *masterCall) end(ctx context.Context, query string, args []any, err erro
 	default:
 		c.tr.noteWrite()
 	}
+
 	if c.t.timed {
 		c.m.r.logCall(ctx, c.t, c.s, query, args, c.began, err)
 	}
@@ -322,6 +341,7 @@ func (m *Master) PingContext(ctx context.Context) error {
 	c.waitDeadline = time.Now()
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
+
 	for {
 		c.s = c.t.master
 		err := c.s.pingNow(ctx)
@@ -337,6 +357,7 @@ func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx 
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
 	defer c.endAttempt(nil) // in case a Valuer panics
+
 	for {
 		db, err := c.pool(ctx)
 		if err == nil {
@@ -352,6 +373,7 @@ func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx 
 func (m *Master) start(ctx context.Context, res resultKind, query string, args []any, fn func(ctx context.Context, db *sqlx.DB, tr *tracker) error) error {
 	c := m.begin(ctx, res, query)
 	ctx = c.t.resultTimeout(ctx, res)
+
 	for {
 		db, err := c.pool(ctx)
 		if err == nil {
@@ -426,6 +448,7 @@ func (m *Master) QueryRowContext(ctx context.Context, query string, args ...any)
 		}
 		return row.Err()
 	})
+
 	if err != nil && (row == nil || row.Err() == nil || sqlconn.DriverText(row.Err()) == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
 		row = m.r.top.Load().master.db.QueryRowContext(failedContext{ctx, err}, query, args...)
 	}
@@ -441,6 +464,7 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 		}
 		return row.Err()
 	})
+
 	if err != nil && (row == nil || row.Err() == nil || sqlconn.DriverText(row.Err()) == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
 		row = m.r.top.Load().master.db.QueryRowxContext(failedContext{ctx, err}, query, args...)
 	}
@@ -464,6 +488,7 @@ func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, e
 		tx, _, err := m.beginTxx(ctx, opts, true)
 		return tx, err
 	}
+
 	// Only a handle can move a sql.Tx to another connection.
 	db := sqlx.NewDb(m.txs.get(m.r, nil, sqlscan.Plain), t.cfg.DriverName)
 	ctx, cancel := context.WithCancelCause(t.resultTimeout(ctx, resultTx))
@@ -478,7 +503,7 @@ func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, e
 }
 
 // beginTxx begins a transaction on the master's pool and also returns its context. trackOpen must
-// be true unless the caller tells the session when the transaction has ended.
+// be true unless the caller records the end of the transaction in the session.
 func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, trackOpen bool) (res *sqlx.Tx, txCtx context.Context, err error) {
 	err = m.start(ctx, resultTx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *tracker) error {
 		var err error

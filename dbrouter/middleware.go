@@ -21,7 +21,7 @@ const (
 	TokenHeader = "Dbrouter-Token" // in requests and responses; a request may have both
 )
 
-// A browser keeps the cookie of the response that arrives last, which may have been overtaken. So
+// A browser keeps the cookie of the response that arrives last, which may not be the newest. So
 // that this does not take its token back, overlapping responses set different cookies:
 //
 //   - The main cookie is set only by a request that has written, with the master's position at the
@@ -40,9 +40,9 @@ const (
 	maxTokens = 32
 )
 
-// slotTurn counts the slots that this process has set, from firstSlot, in which nodes differ.
+// slotsSet counts the slots that this process has set, from firstSlot, in which nodes differ.
 var (
-	slotTurn  atomic.Uint32
+	slotsSet  atomic.Uint32
 	firstSlot = rand.Uint32()
 )
 
@@ -150,6 +150,7 @@ func isTokenSuffix(suffix string) bool {
 	return suffix == "" || (ok && len(code) <= 2 && strings.Trim(code, "0123456789") == "")
 }
 
+// addToken adds the session's token to the response header, unless that is too late or needless.
 func (w *tokenWriter) addToken() {
 	if w.done {
 		return
@@ -167,7 +168,7 @@ func (w *tokenWriter) addToken() {
 
 	// The request may be canceled after its write was committed, and the client's next request
 	// still needs the token.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.req.Context()), t.cfg.slack.Of(2*probeTimeout))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.req.Context()), t.cfg.testSlack.Of(2*probeTimeout))
 	defer cancel()
 	w.s.includeOverlapping()
 	token, err := w.s.token(ctx)
@@ -200,6 +201,7 @@ func (w *tokenWriter) setCookies(token string, lifetime time.Duration) {
 			w.setCookie(c.Name, "", -1)
 		}
 	}
+
 	if slot != "" {
 		w.setCookie(slot, token, maxAge)
 	}
@@ -224,8 +226,9 @@ func (w *tokenWriter) freeSlot(n int) (name string) {
 			free = append(free, name)
 		}
 	}
+
 	if len(free) > 0 {
-		name = free[(firstSlot+slotTurn.Add(1))%uint32(len(free))]
+		name = free[(firstSlot+slotsSet.Add(1))%uint32(len(free))]
 	}
 	return name
 }

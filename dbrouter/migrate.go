@@ -56,6 +56,7 @@ func (r *Router) withMigrationDB(fn func(migrate.DB) error) error {
 	if t.dialect == dialect.SQLite {
 		return wrapMigrate(fn(&r.master))
 	}
+
 	cfg := *t.cfg
 	cfg.QueryTimeout = -1 // rewriting a table may take longer than any query should
 	cfg.MaxOpenConns = 2  // a statement outside a transaction needs a second one for the lock

@@ -62,8 +62,10 @@ type txFailures struct {
 	gaveUp   bool    // a statement was canceled, for which drivers close the connection
 }
 
+// record is the sqlconn.Audit's callback for each error of the connection.
 func (x *txFailures) record(ctx context.Context, err error) {
 	fault := x.t.masterFault(err)
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {
@@ -83,16 +85,19 @@ func (x *txFailures) record(ctx context.Context, err error) {
 func (x *txFailures) cause(result error) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	for _, err := range x.lost {
 		if result == nil || errors.Is(result, err) || strings.Contains(result.Error(), err.Error()) {
 			return x.lost[0]
 		}
 	}
+
 	for _, err := range x.refusals {
 		if errors.Is(result, err) {
 			return err
 		}
 	}
+
 	// SQLite's connections are not observed, but a transaction that took the write lock at BEGIN
 	// cannot find its own database busy. It can still find a table locked.
 	const sqliteLocked = 6
@@ -108,6 +113,7 @@ func (x *txFailures) cause(result error) error {
 func (x *txFailures) interrupted(result error) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	ended := append([]error{sql.ErrTxDone, context.Canceled, driver.ErrBadConn}, x.canceled...)
 	return slices.ContainsFunc(ended, func(err error) bool {
 		return errors.Is(result, err) || strings.Contains(result.Error(), err.Error())

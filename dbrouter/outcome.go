@@ -26,6 +26,7 @@ func outcomeOf(d dialect.Dialect, facts statement.Facts, f Fault, err error) out
 	if facts.Has(statement.Atomic) {
 		refused = outcomeRejected
 	}
+
 	var dial *sqlconn.DialError
 	switch {
 	case sqlconn.FromProgram(err):

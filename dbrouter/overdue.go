@@ -12,10 +12,13 @@ import (
 	"github.com/nines-go/nines/internal/cpulag"
 )
 
-// minUpload is the allowance for a request up to which the time between two inquiries covers it.
+// minUpload is the time for sending a request that needs no allowance, because the time between two
+// inquiries covers it.
 const minUpload = responseMargin / 3
 
-// Overdue returns the inquiry about a call on the guard's connection.
+// Overdue returns the inquiry about a call on the guard's connection. The watchdog of package
+// sqlconn repeats it, and ends the call when it has reported it lost twice in a row. The comment of
+// package internal/connbudget says how that relates to the other ways to find bad connections.
 func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 	call := probe.Call{
 		Session:   g.session,
@@ -46,6 +49,8 @@ func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 			responsiveSince = time.Time{} // The statement may be yet to start.
 			return false
 		}
+
+		// Nothing is known about the call. Ending it all the same is the program's choice.
 		if activity == probe.Unknown || activity == probe.Hidden {
 			responsiveSince = time.Time{}
 			return r.top.Load().cfg.EndSilentCalls && !overdue.Untimed
@@ -60,8 +65,9 @@ func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 
 // activityOf asks about a call whose connection leads to server, which is empty if unknown.
 func (s *source) activityOf(ctx context.Context, server string, call probe.Call) probe.Activity {
-	ctx, cancel := cpulag.WithTimeout(ctx, s.slack.Of(sqlconn.DialTimeout))
+	ctx, cancel := cpulag.WithTimeout(ctx, s.testSlack.Of(sqlconn.DialTimeout))
 	defer cancel()
+
 	select {
 	case s.inquiring <- struct{}{}:
 		defer func() { <-s.inquiring }()
@@ -80,14 +86,14 @@ func (s *source) activityOf(ctx context.Context, server string, call probe.Call)
 
 	activity := probe.Unknown
 	_ = s.withConn(ctx, pool, s.loginTimeout(aliveTimeout), func(conn driver.Conn) error {
-		reported, responder, err := s.prober.Activity(ctx, conn, s.slack.Of(aliveTimeout), call)
+		reported, responder, err := s.prober.Activity(ctx, conn, s.testSlack.Of(aliveTimeout), call)
 		switch {
 		case err != nil:
 		case responder == "":
 			activity = probe.Hidden
 		case server == "", responder == server:
 			activity = reported
-		case s.strands(responder):
+		case s.hasLeftSilentServer(responder):
 			activity = probe.Ended // The call's server has fallen silent, and has been replaced.
 		default:
 			return driver.ErrBadConn // Another connection may reach the call's server.

@@ -22,7 +22,7 @@ import (
 //  2. A writeMark pairs a count with a probe of the master that was sent afterwards, so the probe's
 //     position includes those writes. All reads up to that count share the mark.
 //  3. A replica may serve the read if it has that position. Waiting for one, replicas without a
-//     position and connGuard work as for a session; see tracker.go.
+//     position and connGuard work as for a session; see session_tracker.go.
 //
 // Once Router.DB has been called, marks are also made in the background (markWrites). The position
 // of the last write is then usually known if the master fails, and reads can continue.
@@ -79,7 +79,8 @@ func (w *writeLog) position(master *source, count uint64) (at position.Position,
 	return m.probe.result.minPos, m.master == master && m.count >= count
 }
 
-// failed reports whether master has been asked in vain for a position that includes count writes.
+// failed reports whether a probe of master has failed to find a position that includes count
+// writes.
 func (w *writeLog) failed(master *source, count uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -98,6 +99,7 @@ func (w *writeLog) await(ctx context.Context, master *source, count uint64, prob
 		w.pending = m
 	}
 	w.mu.Unlock()
+
 	v, err := m.probe.wait(ctx)
 	if err != nil || v.minPos == nil {
 		return nil, err
@@ -105,6 +107,7 @@ func (w *writeLog) await(ctx context.Context, master *source, count uint64, prob
 	if master.ambiguous() {
 		return nil, errSeveralMasters
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if old := w.known.Load(); old == nil || old.count <= m.count {
@@ -140,6 +143,7 @@ func (r *Router) inheritWrites() {
 			r.writes.note()
 		}
 	}
+
 	openRouters.Store(r, nil)
 }
 
@@ -151,8 +155,9 @@ func (r *Router) markWrites() {
 			return
 		case <-r.writes.wake:
 		}
+
 		if t := r.top.Load(); t.hasReplicas() && t.master.inRotation() {
-			_, _ = r.writePosition(r.ctx, t, r.writes.count.Load()) // the next read asks again
+			_, _ = r.writePosition(r.ctx, t, r.writes.count.Load()) // the next read tries again
 		}
 		_ = backoff.Sleep(r.ctx, markInterval)
 	}
@@ -170,10 +175,12 @@ func (r *Router) writePosition(ctx context.Context, t *topology, count uint64) (
 	if t.master.lastProbe.Load().lacksPosition() {
 		return nil, nil
 	}
+
 	if !t.master.inRotation() &&
 		(t.master.timeoutCount() >= t.master.maxTimeouts() || r.writes.failed(t.master, count)) {
 		return nil, errMasterDown // its monitor notices when it is back
 	}
+
 	for try := 0; ; try++ {
 		at, err := r.writes.await(ctx, t.master, count, r.freshProbe)
 		switch {
@@ -197,16 +204,19 @@ func (c *readCall) requireOwnWrites(ctx context.Context) {
 	if !c.ownWrites || c.s.role == roleMaster || c.s.role == roleRead {
 		return
 	}
+
 	r := c.rd.r
 	count := r.writes.count.Load()
 	if count == 0 {
 		return
 	}
+
 	at, current := r.writes.position(c.t.master, count)
 	c.need = requirement{pos: at, asOf: r.writes.last.Load() + int64(lagMargin)}
 	if current && c.s.satisfies(c.need) {
 		return
 	}
+
 	c.s = c.replicaWithOwnWrites(ctx, count, current)
 	if c.s == nil {
 		c.s = c.t.master
@@ -222,6 +232,7 @@ func (c *readCall) replicaWithOwnWrites(ctx context.Context, count uint64, curre
 	if r.knownBehind(t.rotation(c.rd.search), c.need.pos) {
 		return nil
 	}
+
 	if !current {
 		at, err := r.writePosition(ctx, t, count)
 		if err == errMasterDown {
@@ -232,9 +243,11 @@ func (c *readCall) replicaWithOwnWrites(ctx context.Context, count uint64, curre
 		c.need.pos = at
 		c.need.byTime = at == nil
 	}
+
 	if c.s.satisfies(c.need) {
 		return c.s
 	}
+
 	s := c.rd.caughtUpReplica(t, c.need, c.tried)
 	if s == nil && !c.need.byTime {
 		s = c.rd.awaitReplica(ctx, t, c.need, c.tried)
@@ -253,6 +266,7 @@ func (r *Router) knownBehind(replicas []*source, at position.Position) bool {
 			return false
 		}
 	}
+
 	for _, s := range replicas {
 		if time.Since(s.lastProbe.Load().Sent) >= recheckInterval {
 			r.recentProbe(s)
@@ -267,29 +281,35 @@ func (r *Router) knownBehind(replicas []*source, at position.Position) bool {
 // would make every read fail for as long as the master is down.
 func (c *readCall) drainedReplica(ctx context.Context, count uint64) *source {
 	r, replicas := c.rd.r, c.t.rotation(true)
+
 	received := r.writes.received.Load()
 	if received == nil || received.count < count {
-		// This is asked once, since the replicas may go on receiving the writes of other nodes.
+		// The replicas are probed only once, since they may go on receiving the writes of other
+		// nodes.
 		received = &receivedMark{count: count}
 		var probes []*sharedProbe
 		for _, s := range replicas {
 			probes = append(probes, r.freshProbe(s))
 		}
+
 		for _, p := range probes {
 			// A log that ends with a page usually ends inside a record, which cannot be applied.
 			if v, err := p.wait(ctx); err == nil && !(v.maxPos.IsWAL() && v.maxPos.LSN()%walPageSize == 0) {
 				received.at = received.at.Merge(v.maxPos)
 			}
 		}
+
 		if ctx.Err() != nil {
 			return nil
 		}
 		r.writes.received.Store(received)
 	}
+
 	c.need.pos = c.need.pos.Merge(received.at)
 	for _, s := range replicas {
 		c.need.pos = c.need.pos.Merge(s.lastProbe.Load().minPos)
 	}
+
 	if s := c.rd.caughtUpReplica(c.t, c.need, c.tried); s != nil {
 		return s
 	}

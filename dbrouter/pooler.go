@@ -84,7 +84,7 @@ func (s *source) sentinel(ctx context.Context, closedFor time.Duration, loggedIn
 	defer context.AfterFunc(s.lifetime, cancel)()
 
 	// A pooler that looks passwords up on its server queues logins too, so these back off.
-	login, cancelLogin := cpulag.WithTimeout(ctx, max(s.slack.Of(s.loginTimeout(probeTimeout)), closedFor/2))
+	login, cancelLogin := cpulag.WithTimeout(ctx, max(s.testSlack.Of(s.loginTimeout(probeTimeout)), closedFor/2))
 	defer cancelLogin()
 	conn, err := s.probeConnector.Connect(login)
 	if err != nil && contextEnded(login) {

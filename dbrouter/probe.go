@@ -29,7 +29,7 @@ var (
 	errUnprobed       = errors.New("it has not been probed yet")
 	errMasterUnprobed = errors.New("its position could not be checked against the master's")
 
-	// errLoginTimeout tells a login from the driver's ping of an open connection.
+	// errLoginTimeout distinguishes a login from the driver's ping of an open connection.
 	errLoginTimeout = fmt.Errorf("%w", context.DeadlineExceeded)
 
 	unprobed = &probeResult{posErr: errUnprobed}
@@ -44,7 +44,7 @@ func (s *source) loginTimeout(queryTimeout time.Duration) time.Duration {
 // withConn runs one of the router's own queries, once the source's gate is open.
 func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
 	if s.lifetime.Err() == nil { // The callers of a closed source expect the error of its pool.
-		if err := s.gate.Wait(ctx, s.slack.Of(login), s.sentinel); err != nil {
+		if err := s.gate.Wait(ctx, s.testSlack.Of(login), s.sentinel); err != nil {
 			return err
 		}
 	}
@@ -60,7 +60,8 @@ func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, 
 func (s *source) tryConns(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
 	for try := 0; ; try++ {
 		renewals := s.renewals.Load()
-		dial, cancel := cpulag.WithTimeout(ctx, s.slack.Of(login))
+
+		dial, cancel := cpulag.WithTimeout(ctx, s.testSlack.Of(login))
 		conn, err := db.Conn(dial)
 		if err != nil && contextEnded(dial) {
 			timeout := context.DeadlineExceeded
@@ -73,6 +74,7 @@ func (s *source) tryConns(ctx context.Context, db *sql.DB, login time.Duration, 
 		if err != nil {
 			return err
 		}
+
 		_ = conn.Raw(func(c any) error {
 			if err = fn(c.(driver.Conn)); err != nil && s.prober.Unavailable(err) {
 				return driver.ErrBadConn
@@ -102,6 +104,7 @@ func (s *source) renew(cfg *Config) {
 	s.dropIdle(cfg)
 	s.renewMu.Lock()
 	defer s.renewMu.Unlock()
+
 	s.probePool.SetMaxIdleConns(-1)
 	s.renewals.Add(1) // only now, because a probe that reads it must not find an old connection
 	s.probePool.SetMaxIdleConns(probeConns)
@@ -114,7 +117,7 @@ func (s *source) probe(ctx context.Context) (probe.Report, error) {
 
 func (s *source) probeOn(ctx context.Context, db *sql.DB, login, query time.Duration) (rep probe.Report, err error) {
 	err = s.withConn(ctx, db, login, func(conn driver.Conn) (err error) {
-		rep, err = s.prober.Probe(ctx, conn, s.slack.Of(query))
+		rep, err = s.prober.Probe(ctx, conn, s.testSlack.Of(query))
 		return err
 	})
 
@@ -135,8 +138,9 @@ func (r *Router) recordProbe(ctx context.Context, t *topology, s *source, rep pr
 	if s.role != roleMaster {
 		v = r.verifyPosition(ctx, t, s, rep)
 	}
+
 	switch replaced := s.servers.probed(rep.Server); {
-	case s.role == roleMaster && ((replaced && s.promotedSinceOpen(rep.Written)) || s.strands(rep.Server)):
+	case s.role == roleMaster && ((replaced && s.promotedSinceOpen(rep.Written)) || s.hasLeftSilentServer(rep.Server)):
 		// Discovery replaces the whole pool and changes the generation in one step. Dropping idle
 		// connections would move some writes first, while busy connections stay on the old master.
 		r.startDiscovery()
@@ -145,6 +149,7 @@ func (r *Router) recordProbe(ctx context.Context, t *topology, s *source, rep pr
 	case replaced:
 		s.dropIdle(t.cfg) // the server has restarted, or the name has moved
 	}
+
 	s.storeProbe(t.cfg, v)
 	return v
 }
@@ -196,6 +201,7 @@ func (r *Router) verifyPosition(ctx context.Context, t *topology, s *source, rep
 		v.posErr, v.divergedFrom = probe.ErrDiverged, last.divergedFrom
 		return v
 	}
+
 	v.posErr = rep.Follows(&master.Report)
 	if v.posErr == probe.ErrDiverged { // usually the master has just moved on since its last probe
 		v.posErr = errMasterUnprobed
@@ -209,6 +215,7 @@ func (r *Router) verifyPosition(ctx context.Context, t *topology, s *source, rep
 			}
 		}
 	}
+
 	switch v.posErr {
 	case nil:
 		v.minPos = rep.Applied

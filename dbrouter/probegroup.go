@@ -32,17 +32,20 @@ type sharedProbe struct {
 func (g *probeGroup) join(fresh bool, spawn func(func()) bool, query func() (*probeResult, error)) *sharedProbe {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.running != nil && !fresh {
 		return g.running
 	}
 	if g.next != nil {
 		return g.next
 	}
+
 	p := &sharedProbe{done: make(chan struct{})}
 	if g.running != nil {
 		g.next = p
 		return p
 	}
+
 	g.running = p
 	if !spawn(func() { g.run(query) }) {
 		g.running = nil
@@ -58,8 +61,10 @@ func (g *probeGroup) run(query func() (*probeResult, error)) {
 		g.mu.Lock()
 		p := g.running
 		g.mu.Unlock()
+
 		p.result, p.err = query()
 		close(p.done)
+
 		g.mu.Lock()
 		g.running = g.next
 		g.next = nil

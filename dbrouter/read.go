@@ -28,7 +28,7 @@ type readCall struct {
 	began       time.Time
 
 	automatic bool        // the read comes from Router.DB, so the program has not asked for a Reader
-	ownWrites bool        // the read must see the router's writes; see ownwrites.go
+	ownWrites bool        // the read must see the router's writes; see read_ownwrites.go
 	need      requirement // what that takes of the replica s; zero if nothing
 }
 
@@ -50,9 +50,12 @@ func (c *readCall) start(ctx context.Context, query string) {
 // choose sets the source of the first attempt, or refuses the call.
 func (c *readCall) choose(ctx context.Context, query string) {
 	c.chooseSource(ctx, query)
+
+	// Reports must not use the master, even under the name of a replica.
 	if c.rd.noMaster && c.s.role != roleMaster && c.s.leadsToMaster() {
 		c.s = cmp.Or(c.alternative(ctx, c.t), c.t.master)
 	}
+
 	if c.ownWrites {
 		c.requireOwnWrites(ctx)
 	}
@@ -69,10 +72,13 @@ func (t *topology) noReplica() error {
 	return ErrNoReplica
 }
 
+// chooseSource applies the context and the statement's class, and otherwise takes the next source
+// of the ring.
 func (c *readCall) chooseSource(ctx context.Context, query string) {
 	rd := c.rd
 	t := rd.r.top.Load()
 	c.t = t
+
 	if rt := routeOf(ctx); rt != nil && c.chooseByContext(ctx, rt, query) {
 		return
 	}
@@ -89,7 +95,7 @@ func (c *readCall) chooseSource(ctx context.Context, query string) {
 		c.chooseWhenLagging()
 		return
 	}
-	c.s = list[rd.turn.Add(1)&uint32(len(list)-1)]
+	c.s = list[rd.choices.Add(1)&uint32(len(list)-1)]
 }
 
 // toMaster sends a statement to the master because it does more than read.
@@ -99,6 +105,7 @@ func (c *readCall) toMaster() {
 		c.refusal = c.t.noReplica()
 		return
 	}
+
 	if c.t.read != c.t.master || len(c.t.replicas)+len(c.t.search) > 0 {
 		c.rd.r.readsToMaster.Add(1)
 	}
@@ -119,7 +126,7 @@ func (c *readCall) chooseByContext(ctx context.Context, rt *route, query string)
 		c.toMaster()
 	case rt.stale > 0:
 		c.s = c.rd.chooseStale(ctx, c.t, rt.stale, nil)
-	case rt.current && c.automatic && c.t.hasReplicas() && c.masterAvailable(ctx):
+	case rt.prefersMaster && c.automatic && c.t.hasReplicas() && c.masterAvailable(ctx):
 		c.s = c.t.read
 	case c.tr != nil:
 		c.s = c.tr.choose(ctx, c.rd, c.t, nil)
@@ -201,6 +208,8 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 	}
 
 	r := c.rd.r
+
+	// A call that finds its pool closed has not begun, and chooses again among the new pools.
 	if sqlconn.DriverText(*err) == poolClosedText {
 		if c.s.retired.Load() && c.poolRetries < 10 {
 			c.poolRetries++
@@ -237,6 +246,7 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 			free = true
 		}
 	}
+
 	if c.hung {
 		fault = FaultBusy // the router canceled it, perhaps while it waited for the pool
 		free = true
@@ -248,6 +258,7 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		if c.s == c.t.master {
 			return false
 		}
+		// The statement writes after all. Remember that, so that it goes to the master from now on.
 		r.classes.MarkRejected(query)
 		c.t = r.top.Load()
 		c.toMaster()
@@ -271,7 +282,7 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 	other := c.alternative(ctx, t)
 	moves := other != nil
 	if moves && !free {
-		reads := r.replica.turn.Load() + r.search.turn.Load() + r.reports.turn.Load()
+		reads := r.replica.choices.Load() + r.search.choices.Load() + r.reports.choices.Load()
 		moves = r.budget.take(reads, 2*t.cfg.MaxOpenConns)
 	}
 	if !moves {

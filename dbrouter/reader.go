@@ -21,7 +21,7 @@ type Reader struct {
 	r        *Router
 	search   bool
 	noMaster bool          // the handle of Router.Reports
-	turn     atomic.Uint32 // counts choices; indexes the ring of sources
+	choices  atomic.Uint32 // counts the choices of a source; indexes the ring of sources
 	db       handleSlot
 }
 
@@ -81,6 +81,7 @@ func (rd *Reader) GetContext(ctx context.Context, dest any, query string, args .
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
 	defer c.release()
+
 	err := c.run(ctx, query, resultNone, func(ctx context.Context, db *sqlx.DB) error {
 		if c.needsTx() {
 			return readTx(ctx, db, func(tx *sqlx.Tx) error { return tx.GetContext(ctx, dest, query, args...) })
@@ -96,6 +97,7 @@ func (rd *Reader) SelectContext(ctx context.Context, dest any, query string, arg
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
 	defer c.release()
+
 	err := c.run(ctx, query, resultNone, func(ctx context.Context, db *sqlx.DB) error {
 		if c.needsTx() {
 			return readTx(ctx, db, func(tx *sqlx.Tx) error { return tx.SelectContext(ctx, dest, query, args...) })
@@ -129,6 +131,7 @@ func ignoreDone(err error) error {
 func (rd *Reader) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
 	c := rd.begin(ctx, query)
 	ctx = c.t.resultTimeout(ctx, resultRows)
+
 	var rows *sql.Rows
 	err := c.run(ctx, query, resultRows, func(ctx context.Context, db *sqlx.DB) (err error) {
 		if rows, err = db.QueryContext(ctx, query, args...); err == nil {
@@ -143,6 +146,7 @@ func (rd *Reader) QueryContext(ctx context.Context, query string, args ...any) (
 func (rd *Reader) QueryxContext(ctx context.Context, query string, args ...any) (*sqlx.Rows, error) {
 	c := rd.begin(ctx, query)
 	ctx = c.t.resultTimeout(ctx, resultRows)
+
 	var rows *sqlx.Rows
 	err := c.run(ctx, query, resultRows, func(ctx context.Context, db *sqlx.DB) (err error) {
 		if rows, err = db.QueryxContext(ctx, query, args...); err == nil {
@@ -174,6 +178,7 @@ func queryRow[R any, P rowPointer[R]](ctx context.Context, rd *Reader,
 	send func(*sqlx.DB, context.Context, string, ...any) *R, query string, args []any) *R {
 	c := rd.begin(ctx, query)
 	ctx = c.t.resultTimeout(ctx, resultRows)
+
 	var row *R
 	err := c.run(ctx, query, resultRows, func(ctx context.Context, db *sqlx.DB) (err error) {
 		row = send(db, ctx, query, args...)
@@ -182,13 +187,14 @@ func queryRow[R any, P rowPointer[R]](ctx context.Context, rd *Reader,
 		}
 		return err
 	})
+
 	if err = c.end(ctx, query, args, err); c.refusal != nil || errors.Is(err, ErrClosed) {
 		return send(c.s.db, failedContext{ctx, err}, query, args...)
 	}
 	return row
 }
 
-// trackIfWrites tells the session about a result whose statement may write until the result is
+// trackIfWrites records in the session a result whose statement may write until the result is
 // closed.
 func trackIfWrites[T any](ctx context.Context, c *readCall, query string, result *T) {
 	if c.tr != nil && c.s.role == roleMaster && c.rd.r.classOf(ctx, query) >= sqlscan.Doubtful {
@@ -202,10 +208,12 @@ func (rd *Reader) BeginReadx(ctx context.Context) (*sqlx.Tx, error) {
 	const query = "SELECT" // routed like a plain read
 	c := rd.begin(ctx, query)
 	ctx = c.t.resultTimeout(ctx, resultTx)
+
 	opts := &sql.TxOptions{ReadOnly: true}
 	if c.t.dialect != dialect.SQLite { // SQLite always reads a snapshot
 		opts.Isolation = sql.LevelRepeatableRead
 	}
+
 	var tx *sqlx.Tx
 	err := c.run(ctx, query, resultTx, func(ctx context.Context, db *sqlx.DB) (err error) {
 		tx, err = db.BeginTxx(ctx, opts)

@@ -60,12 +60,14 @@ func (t *topology) createReceipts(ctx context.Context) error {
 	if !t.confirms() {
 		return nil
 	}
+
 	look := func() error {
 		return t.master.db.GetContext(ctx, &t.receipts, queries.FindReceipts(string(t.dialect)))
 	}
 	if look() == nil {
 		return nil
 	}
+
 	if err := migrate.Apply(ctx, t.master.db, "dbrouter", Migrations()); err != nil {
 		return err
 	}
@@ -78,15 +80,18 @@ func (r *Router) withReceipts(ctx context.Context, t *topology) (*topology, erro
 	if t.receipts != "" {
 		return t, nil
 	}
+
 	if err := r.master.run(ctx, queries.Ping, nil, func(ctx context.Context, db *sqlx.DB) error {
 		return db.PingContext(ctx) // waits for a master
 	}); err != nil {
 		return nil, err
 	}
+
 	found := *r.top.Load()
 	if err := found.createReceipts(ctx); err != nil {
 		return nil, fmt.Errorf("ConfirmCommits needs the table of dbrouter.Migrations: %w", err)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if next := *r.top.Load(); next.receipts == "" {
@@ -102,12 +107,14 @@ func (r *Router) takeReceipt(t *topology) *receipt {
 	pool := &r.receipts
 	pool.mu.Lock()
 	defer pool.mu.Unlock()
+
 	if n := len(pool.free); n > 0 {
 		rc := pool.free[n-1]
 		pool.free = pool.free[:n-1]
 		rc.number++
 		return rc
 	}
+
 	if time.Since(pool.swept) > sweepInterval {
 		pool.swept = time.Now()
 		r.spawn(func() { r.sweepReceipts(t) })
@@ -131,6 +138,7 @@ func (rs *receiptPool) put(rc *receipt) {
 func (r *Router) confirm(ctx context.Context, t *topology, rc *receipt) (committed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, max(t.cfg.MasterWait, minConfirmTimeout))
 	defer cancel()
+
 	var number int64
 	err = r.retryTx(ctx, transaction{
 		idempotent: true,
@@ -158,6 +166,7 @@ func (r *Router) sweepReceipts(t *topology) {
 		_, err = t.master.db.ExecContext(ctx, t.dialect.Rebind(t.receipts.Delete()), ids[i])
 		cancel()
 	}
+
 	if err != nil && r.ctx.Err() == nil && !t.master.retired.Load() {
 		r.log(t).Warn("cannot delete old commit markers", "error", redactIn(err.Error(), t.master.dsn))
 	}

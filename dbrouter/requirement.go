@@ -57,6 +57,7 @@ func (r *Router) masterPosition(ctx context.Context, t *topology) (position.Posi
 	if t.master.lastProbe.Load().lacksPosition() {
 		return nil, nil // the monitor notices if that changes
 	}
+
 	v, err := r.freshProbe(t.master).wait(ctx)
 	if err != nil {
 		return nil, err

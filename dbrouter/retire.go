@@ -26,12 +26,15 @@ func (r *Router) drain(s *source) {
 	if s.stop != nil {
 		s.stop()
 	}
+
 	s.db.SetMaxIdleConns(-1)
 	s.conns.Retire()
+
 	timeout := r.top.Load().cfg.DrainTimeout
 	r.drainMu.Lock()
 	r.draining[s] = struct{}{}
 	r.drainMu.Unlock()
+
 	if !r.spawn(func() {
 		tick := time.NewTicker(10 * time.Millisecond)
 		defer tick.Stop()
@@ -47,7 +50,9 @@ func (r *Router) drain(s *source) {
 				open = false
 			}
 		}
+
 		_ = s.close()
+
 		// A connection that is still in use is closed when it is released. Stats counts it until
 		// then.
 		tick.Reset(time.Second)
@@ -58,6 +63,7 @@ func (r *Router) drain(s *source) {
 				return
 			}
 		}
+
 		r.drainMu.Lock()
 		delete(r.draining, s)
 		r.drainMu.Unlock()
@@ -79,6 +85,7 @@ func (r *Router) fence(t *topology, old *source) {
 		}
 		close(t.fenced)
 	}
+
 	if !r.spawn(func() {
 		defer release()
 		idle := func(d time.Duration) bool {
@@ -97,10 +104,12 @@ func (r *Router) fence(t *topology, old *source) {
 			}
 			return true
 		}
+
 		if !idle(t.cfg.FenceOldMaster) {
 			old.inFlight.CancelAll(errFenced)
 			idle(time.Second)
 		}
+
 		_ = old.db.Close() // calls that were about to start there retry on the new master
 	}) {
 		close(t.fenced)
@@ -111,26 +120,29 @@ func (r *Router) fence(t *topology, old *source) {
 // found down. Otherwise they would wait for a dead machine, or in a pooler's queue, until their
 // deadlines, and could write to the old master if it came back.
 //
-// Unless the new master has another data source, silence may be a stall of that very server, so the
-// old one counts as down only if its name has moved on.
-func (r *Router) abandon(old *topology, renamed bool) {
+// otherDataSource says that the new master has another data source. If it has not, silence may be a
+// stall of that very server, so the old one counts as down only if its name has moved on.
+func (r *Router) abandon(old *topology, otherDataSource bool) {
 	s := old.master
 	for misses := 0; ; {
 		next := time.After(reprobeTimeout)
 		rep, err := s.probe(r.ctx)
-		down := (err == nil && s.strands(rep.Server)) ||
-			(err != nil && renamed && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection))
+		down := (err == nil && s.hasLeftSilentServer(rep.Server)) ||
+			(err != nil && otherDataSource && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection))
+
 		// Closed pools mean that drain has finished.
 		if r.ctx.Err() != nil || (err != nil && err.Error() == poolClosedText) {
 			return
 		}
+
 		misses++
 		if !down {
 			misses = 0
 		}
-		if misses == s.maxTimeouts() || (renamed && dialect.PoolerLostServer(err)) {
+		if misses == s.maxTimeouts() || (otherDataSource && dialect.PoolerLostServer(err)) {
 			break
 		}
+
 		if misses == 1 {
 			continue // retry at once, since the connection may have died long ago
 		}
@@ -139,6 +151,7 @@ func (r *Router) abandon(old *topology, renamed bool) {
 		case <-r.ctx.Done():
 		}
 	}
+
 	_ = s.db.Close() // calls that were about to start there retry on the new master
 	s.inFlight.CancelAll(errAbandoned)
 }

@@ -53,13 +53,16 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 		return nil, fmt.Errorf("dbrouter: open: %w", err)
 	}
 	cfg = cfg.withDefaults()
+
 	t, err := openTopology(ctx, &cfg, 1, cfg.OpenWithoutMaster)
 	if err != nil {
 		return nil, fmt.Errorf("dbrouter: open: %w", err)
 	}
+
 	r := &Router{draining: map[*source]struct{}{}}
 	r.classes.Dialect = t.dialect
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+
 	r.master.r = r
 	r.replica.r = r
 	r.search.r = r
@@ -68,11 +71,13 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 	r.reports.search = true
 	r.reports.noMaster = true
 	r.writes.wake = make(chan struct{}, 1)
+
 	r.top.Store(t)
 	r.assessAll(ctx, t)
 	r.install(t.withRotation())
 	r.warnAboutLibPQ(t)
 	r.inheritWrites()
+
 	if !t.master.inRotation() {
 		r.startDiscovery()
 	}
@@ -88,15 +93,18 @@ func (r *Router) install(t *topology) {
 	if old.master == t.master {
 		old = nil // the first call, from Open
 	}
+
 	for _, s := range t.sources() {
 		s.router.Store(r)
 	}
+
 	if old != nil {
 		if old.closed {
 			r.mu.Unlock()
 			t.discard(old)
 			return
 		}
+
 		t.generation = old.generation + 1
 		for _, s := range old.sources() {
 			if !contains(t.sources(), s) {
@@ -106,6 +114,7 @@ func (r *Router) install(t *topology) {
 				gone = append(gone, s)
 			}
 		}
+
 		for _, s := range t.sources() {
 			for _, o := range old.sources() {
 				if s != o && s.role == o.role && s.dsn == o.dsn {
@@ -113,17 +122,21 @@ func (r *Router) install(t *topology) {
 				}
 			}
 		}
+
 		if t.cfg.FenceOldMaster > 0 && t.movesMaster(old) {
 			t.fenced = make(chan struct{})
 		}
 	}
+
 	if old == nil || !slices.Equal(old.cfg.ReplicaFunctions, t.cfg.ReplicaFunctions) {
 		r.classes.Declare(t.cfg.ReplicaFunctions)
 	}
+
 	r.top.Store(t)
 	if old != nil {
 		close(old.superseded)
 	}
+
 	if t.dialect != dialect.SQLite { // a file needs no monitoring
 		for _, s := range t.sources() {
 			if s.stop == nil {
@@ -134,6 +147,7 @@ func (r *Router) install(t *topology) {
 		}
 	}
 	r.mu.Unlock()
+
 	for _, s := range gone {
 		if s.role == roleMaster && t.fenced != nil {
 			r.fence(t, s)
@@ -197,6 +211,7 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 	if old.closed {
 		return ErrClosed
 	}
+
 	recycle := cfg == nil
 	if recycle {
 		same := *old.cfg
@@ -206,21 +221,26 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 		same.DataSourceSearchReplicas = l.search
 		cfg = &same
 	}
+
 	if cfg.DriverName != old.cfg.DriverName {
 		return fmt.Errorf("DriverName changes from %q to %q: a router has one driver, so open another router", old.cfg.DriverName, cfg.DriverName)
 	}
-	cfg.slack = old.cfg.slack
+	cfg.testSlack = old.cfg.testSlack
+
 	n := 1
 	if old.dialect != dialect.SQLite {
 		n = min(old.master.db.Stats().InUse+1, max(cfg.MaxIdleConns, 1), 8)
 	}
+
 	t, err := openTopology(ctx, cfg, n, false)
 	if err != nil {
 		return err
 	}
+
 	if recycle {
 		t.inherit(old)
 	}
+
 	r.assessAll(ctx, t)
 	r.install(t.withRotation())
 	r.warnAboutLibPQ(t)
@@ -235,11 +255,13 @@ func (r *Router) Close() error {
 	if t == nil {
 		return nil
 	}
+
 	openRouters.Delete(r)
 	var errs []error
 	for _, s := range t.sources() {
 		errs = append(errs, s.close())
 	}
+
 	r.wg.Wait()
 	return errors.Join(errs...)
 }
@@ -255,6 +277,7 @@ func (r *Router) markClosed() *topology {
 	if t.closed {
 		return nil
 	}
+
 	last := *t
 	last.closed = true
 	last.masterErr = nil

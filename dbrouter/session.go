@@ -16,11 +16,11 @@ import (
 // Do not rename this type: wsfanout/internal/reqctx names it in a string, as a context value that
 // stays valid after its request has ended.
 type route struct {
-	master  bool
-	current bool          // Router.DB prefers the master while it is available, unless stale is set
-	safe    bool          // see ReplicaSafe
-	stale   time.Duration // the age of data that reads accept; 0 unless Stale was called
-	session *Session
+	master        bool
+	prefersMaster bool          // Router.DB prefers the master while it is available, unless stale is set
+	safe          bool          // see ReplicaSafe
+	stale         time.Duration // the age of data that reads accept; 0 unless Stale was called
+	session       *Session
 }
 
 type routeKey struct{}
@@ -49,7 +49,7 @@ func UseMaster(ctx context.Context) context.Context {
 func init() {
 	connbudget.PreferMaster = func(ctx context.Context) context.Context {
 		return withRoute(ctx, func(rt *route) {
-			rt.current = true
+			rt.prefersMaster = true
 			rt.stale = 0
 		})
 	}
@@ -138,6 +138,8 @@ func (s *Session) tracker(r *Router) *tracker {
 			return tr
 		}
 	}
+
+	// Another goroutine may have added it meanwhile.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	head := s.trackers.Load()
@@ -146,6 +148,7 @@ func (s *Session) tracker(r *Router) *tracker {
 			return tr
 		}
 	}
+
 	tr := &tracker{r: r, session: s, next: head}
 	for _, token := range s.tokens {
 		tr.applyToken(token)

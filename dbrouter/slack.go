@@ -3,18 +3,19 @@ package dbrouter
 import "github.com/nines-go/nines/internal/stretch"
 
 // Tests can stretch the timeouts that no Config field sets and whose expiry counts against a server:
-// those of probes, lag queries and first connections. The configurations of a router share one
-// Slack. Each source starts with a copy, so that a test can let one server time out.
+// those of probes, lag queries and first connections. Outside tests, testSlack.Of returns its
+// argument. The configurations of a router share one Slack. Each source starts with a copy, so that
+// a test can let one server time out.
 func init() {
 	stretch.Register(func(cfg *Config) {
-		cfg.slack = new(stretch.Slack)
-		cfg.slack.Set(true)
+		cfg.testSlack = new(stretch.Slack)
+		cfg.testSlack.Set(true)
 	})
 	stretch.Register(func(r *Router) {
 		t := r.top.Load()
-		t.cfg.slack.Set(true)
+		t.cfg.testSlack.Set(true)
 		for _, s := range t.sources() {
-			s.slack.Set(true)
+			s.testSlack.Set(true)
 		}
 	})
 }

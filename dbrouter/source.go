@@ -39,25 +39,25 @@ var errHung = sqlconn.ErrHung
 // Recycle replace all sources, and a change of master replaces those whose role changes. health.go
 // describes the states.
 type source struct {
-	role      role
-	dsn       string // the data source as the driver gets it
-	name      string // the data source as configured, without its password
-	dialect   dialect.Dialect
-	db        *sqlx.DB
-	conns     *sqlconn.Connector
-	probePool *sql.DB            // separate from db, so that a full pool cannot look like a dead server
-	kick      chan struct{}      // wakes the monitor; see requestProbe
-	stop      context.CancelFunc // stops the monitor; nil until the source is installed
-	retired   atomic.Bool        // the source was replaced, so calls that find db closed must retry
+	role          role
+	dsn           string // the data source as the driver gets it
+	name          string // the data source as configured, without its password
+	dialect       dialect.Dialect
+	db            *sqlx.DB
+	conns         *sqlconn.Connector
+	probePool     *sql.DB            // separate from db, so that a full pool cannot look like a dead server
+	probeRequests chan struct{}      // wakes the monitor; see requestProbe
+	stop          context.CancelFunc // stops the monitor; nil until the source is installed
+	retired       atomic.Bool        // the source was replaced, so calls that find db closed must retry
 
 	lifetime    context.Context // ends with close
 	endLifetime context.CancelFunc
 
-	pooler bool
-	hosts  []string   // the addresses in dsn
-	gate   *gate.Gate // closes only behind a pooler; shared with the candidates of discovery
-	slack  stretch.Slack
-	router atomic.Pointer[Router] // set when the source is installed
+	pooler    bool
+	hosts     []string   // the addresses in dsn
+	gate      *gate.Gate // closes only behind a pooler; shared with the candidates of discovery
+	testSlack stretch.Slack
+	router    atomic.Pointer[Router] // set when the source is installed
 
 	probeConnector driver.Connector // of probePool
 	inquiring      chan struct{}    // a semaphore for activityOf, which leaves the monitor a connection
@@ -115,18 +115,31 @@ type state struct {
 	downSince time.Time
 }
 
+// newSource creates the pools of a data source, without connecting. field is the name of its field
+// in Config, for errors.
 func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*source, error) {
-	s := &source{role: r, dsn: dsn, name: Redact(dsn), dialect: d, kick: make(chan struct{}, 1), counts: &counts{}, healthy: true, weight: fullWeight}
+	s := &source{
+		role:          r,
+		dsn:           dsn,
+		name:          Redact(dsn),
+		dialect:       d,
+		probeRequests: make(chan struct{}, 1),
+		counts:        &counts{},
+		healthy:       true,
+		weight:        fullWeight,
+	}
 	if d == dialect.SQLite {
 		s.dsn = sqliteSource(cfg.DriverName, dsn)
 	}
+
 	s.state.lagBytes = -1
 	s.state.lagTime = -1
 	s.lifetime, s.endLifetime = context.WithCancel(context.Background())
 	s.pooler = cfg.Pooler
 	s.hosts = datasource.Hosts(dsn)
 	s.gate = &gate.Gate{Group: s.poolerGates}
-	s.slack.Set(cfg.slack.Of(0) > 0)
+	s.testSlack.Set(cfg.testSlack.Of(0) > 0)
+
 	s.lastProbe.Store(unprobed)
 	s.servers.conns = map[string]int{}
 	s.servers.seen = map[string]time.Time{}
@@ -141,6 +154,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		},
 	}
 	s.standby = cfg.FollowMaster && (r == roleReplica || r == roleSearch)
+
 	use := forWrites
 	if r == roleReplica || r == roleSearch {
 		use = forReads
@@ -151,34 +165,39 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		return nil, s.wrap(field, err)
 	}
 	s.conns = c
+
 	if cfg.Pooler {
 		c.Served = func() { s.gate.Open() }
 	}
 	if d != dialect.SQLite {
 		c.InFlight, c.Connected, c.Refused = &s.inFlight, s.connected, s.noteLoginError
-		c.Margin = func() time.Duration { return cpulag.Extend(s.slack.Of(responseMargin)) }
-		c.ResumeTimeout = func() time.Duration { return s.slack.Of(probeTimeout) }
+		c.Margin = func() time.Duration { return cpulag.Extend(s.testSlack.Of(responseMargin)) }
+		c.ResumeTimeout = func() time.Duration { return s.testSlack.Of(probeTimeout) }
 		c.Silent = s.noteSilence
 	}
 	if r == roleMaster && d != dialect.SQLite { // also without replicas, which Reconfigure may add
 		c.Writes = writeObserver{s}
 	}
+
 	s.db = sqlx.NewDb(sql.OpenDB(c), cfg.DriverName)
 	open := cfg.MaxOpenConns
 	if d == dialect.SQLite && r == roleMaster {
 		open = 1
 	}
 	s.db.SetMaxOpenConns(open)
+
 	// An in-memory database would vanish with its connection.
 	if d != dialect.SQLite || !inMemory(dsn) {
 		s.setIdle(cfg)
 		s.db.SetConnMaxLifetime(max(cfg.ConnMaxLifetime, 0))
 		s.db.SetConnMaxIdleTime(max(cfg.ConnMaxIdleTime, 0))
 	}
+
 	p, err := newConnector(cfg, s.dsn, hosts, forProbes, nil, maxStuckProbes)
 	if err != nil {
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())
 	}
+
 	s.inquiring = make(chan struct{}, 1)
 	s.probeConnector = timedConnector{p, &s.loginTime}
 	s.probePool = sql.OpenDB(s.probeConnector)
@@ -205,6 +224,7 @@ func (s *source) dropIdle(cfg *Config) {
 	if s.dialect == dialect.SQLite {
 		return
 	}
+
 	// SetMaxIdleConns reads its list of connections after releasing database/sql's lock, so two
 	// calls must not overlap.
 	s.dropMu.Lock()
@@ -219,7 +239,7 @@ func (s *source) wrap(field string, err error) error {
 }
 
 // requestProbe makes the monitor probe the source without waiting for its interval.
-func (s *source) requestProbe() { wake.Send(s.kick) }
+func (s *source) requestProbe() { wake.Send(s.probeRequests) }
 
 // inRotation reports whether the source is healthy and has not been replaced.
 func (s *source) inRotation() bool {
@@ -244,9 +264,9 @@ func (s *source) promotedSinceOpen(p position.Position) bool {
 	return p.IsWAL() && p.Outranks(s.initialPos)
 }
 
-// strands reports whether a response from server shows that the name has left a silent server, to
-// which pooled connections still lead. Calls on those would wait for ever.
-func (s *source) strands(server string) bool {
+// hasLeftSilentServer reports whether a response from server shows that the name has left a silent
+// server, to which pooled connections still lead. Calls on those would wait for ever.
+func (s *source) hasLeftSilentServer(server string) bool {
 	return s.wasSilent.Load() && s.servers.leadsElsewhere(server)
 }
 
@@ -274,11 +294,13 @@ func (s *source) warm(ctx context.Context, n int) error {
 		wg.Go(func() { conns[i], errs[i] = s.db.DB.Conn(ctx) })
 	}
 	wg.Wait()
+
 	for _, c := range conns {
 		if c != nil {
 			errs = append(errs, c.Close())
 		}
 	}
+
 	for _, err := range errs {
 		if err != nil {
 			return err

@@ -57,14 +57,17 @@ func (r *Router) Stats() Stats {
 		OwnWaited:     r.sessionReads.waited.Load(),
 		OwnOnMaster:   r.sessionReads.master.Load(),
 	}
+
 	r.mu.Lock()
 	if r.discovery != nil {
 		st.MasterSought = r.discovery.since
 	}
 	r.mu.Unlock()
+
 	for _, s := range t.sources() {
 		st.Sources = append(st.Sources, s.stats())
 	}
+
 	r.drainMu.Lock()
 	defer r.drainMu.Unlock()
 	st.DrainingPools = len(r.draining)
@@ -95,6 +98,7 @@ func (s *source) stats() SourceStats {
 		ErrorAt:   s.state.errAt,
 		Pool:      s.db.Stats(),
 	}
+
 	if s.state.err != nil {
 		st.LastError = redactIn(s.state.err.Error(), s.dsn)
 	}

@@ -54,6 +54,7 @@ func (t *topology) resultTimeout(ctx context.Context, res resultKind) context.Co
 	if !t.cfg.Pooler && (res != resultRows || sqlconn.TimeoutOf(ctx) <= 0) {
 		return ctx
 	}
+
 	bounded, cancel := t.timeout(ctx)
 	if bounded.Done() != ctx.Done() {
 		context.AfterFunc(bounded, cancel)

@@ -67,6 +67,7 @@ func verify(key []byte, piece string) (b []byte, ok bool) {
 	if err != nil || len(b) < 9+n {
 		return nil, false
 	}
+
 	b, sum := b[:len(b)-n], b[len(b)-n:]
 	return b, subtle.ConstantTimeCompare(sum, mac(key, b)) == 1
 }
@@ -84,6 +85,7 @@ func (tr *tracker) applyToken(token string) {
 		tr.pinned.Store(true)
 		return
 	}
+
 	accepted := false
 	var pieces [][]byte
 	for piece := range strings.SplitSeq(token, ".") {
@@ -91,6 +93,7 @@ func (tr *tracker) applyToken(token string) {
 			pieces = append(pieces, b)
 		}
 	}
+
 	for i, b := range pieces {
 		var next []byte
 		if i+1 < len(pieces) {
@@ -98,6 +101,7 @@ func (tr *tracker) applyToken(token string) {
 		}
 		accepted = tr.applyPiece(t, b, next) || accepted
 	}
+
 	if !accepted {
 		tr.pinned.Store(true)
 	}
@@ -110,30 +114,36 @@ func (tr *tracker) applyPiece(t *topology, b, next []byte) bool {
 	if identity := binary.BigEndian.Uint32(b[5:]); identity != tr.r.clusterID.Load() {
 		return false
 	}
+
 	switch b[0] {
 	case kindPosition:
 		if time.Now().After(expiry) {
 			return false
 		}
+
 		p, ok := position.Parse(b[9:], position.Compact, t.dialect == dialect.Postgres)
 		if !ok || len(p) == 0 {
 			return false
 		}
+
 		if !tr.stayOnReplica(t, p, next) {
 			tr.require(p)
 		}
 		storeMax(&tr.lastWrite, min(expiry.Add(time.Second-t.cfg.TokenTTL).UnixNano(), time.Now().UnixNano()))
 		if !t.master.lastProbe.Load().minPos.IsCompact() {
-			tr.masterCalls.Add(1) // older releases leave out the rest of such a set, so ask the master
+			// Older releases leave out the rest of such a set, so the master must be probed.
+			tr.masterCalls.Add(1)
 		}
 	case kindFull:
 		if len(b) < 17 || time.Now().After(expiry) {
 			return false
 		}
+
 		p, ok := position.Parse(b[17:], position.Full, t.dialect == dialect.Postgres)
 		if !ok {
 			return false
 		}
+
 		if !tr.stayOnReplica(t, p, next) {
 			tr.require(p)
 		}
@@ -162,15 +172,18 @@ func (tr *tracker) stayOnReplica(t *topology, bound position.Position, b []byte)
 	if !ok {
 		return false
 	}
+
 	for _, s := range slices.Concat(t.healthyReplicas, t.healthySearch) {
 		v := s.lastProbe.Load()
 		if v.minPos == nil || v.Server == "" || hashOf(v.Server) != binary.BigEndian.Uint64(b[9:]) {
 			continue
 		}
+
 		if (bound != nil && v.minPos.Covers(bound)) || s.servers.several() ||
 			(!tr.replica.CompareAndSwap(nil, s) && tr.replica.Load() != s) {
 			return false
 		}
+
 		tr.lastServer.CompareAndSwap(nil, &serverRef{s, v.Server})
 		tr.require(own)
 		return true
@@ -207,6 +220,7 @@ func (s *Session) token(ctx context.Context) (string, error) {
 		defer s.mu.Unlock()
 		return strings.Join(s.tokens, "."), nil
 	}
+
 	var pieces []string
 	for tr := head; tr != nil; tr = tr.next {
 		piece, err := tr.token(ctx)
@@ -229,8 +243,10 @@ func (tr *tracker) token(ctx context.Context) (string, error) {
 	if t.dialect == dialect.SQLite {
 		return "", nil
 	}
+
 	at, seen, ok := tr.position(ctx, t)
 	piece := tr.piece(t, at, ok)
+
 	if seen != nil && (!ok || !seen.minPos.Covers(at)) {
 		b := pieceHeader(kindReplica, time.Now().Add(t.cfg.TokenTTL), tr.r.clusterID.Load())
 		b = binary.BigEndian.AppendUint64(b, hashOf(seen.Server))
@@ -247,9 +263,12 @@ func (tr *tracker) piece(t *topology, at position.Position, ok bool) string {
 	now := time.Now()
 	identity := tr.r.clusterID.Load()
 	pin := func(until time.Time) string { return sign(t.cfg.TokenKey, pieceHeader(kindPin, until, identity)) }
+
 	if !ok {
 		return pin(now.Add(min(t.cfg.TokenTTL, time.Minute) + time.Second)) // rounded up
 	}
+
+	// A replica without a position is judged by time, which kindPosition cannot express exactly.
 	expiry := now.Add(t.cfg.TokenTTL)
 	byTime := len(at) == 0 || slices.ContainsFunc(t.sources(), func(s *source) bool {
 		return s.lastProbe.Load().lacksPosition()
@@ -259,12 +278,14 @@ func (tr *tracker) piece(t *topology, at position.Position, ok bool) string {
 			return sign(t.cfg.TokenKey, b)
 		}
 	}
+
 	wrote, until := tr.lastWrite.Load(), time.Unix(0, tr.pinnedUntil.Load())
 	if tr.openResults.Load() > 0 {
 		wrote = now.UnixNano()
 	} else if now.Sub(time.Unix(0, wrote)) > t.cfg.TokenTTL {
 		wrote = 0
 	}
+
 	switch {
 	case byTime && until.After(now) && wrote == 0:
 		return pin(until)
@@ -275,6 +296,7 @@ func (tr *tracker) piece(t *topology, at position.Position, ok bool) string {
 	case len(at) == 0 && wrote == 0:
 		return ""
 	}
+
 	b := binary.BigEndian.AppendUint64(pieceHeader(kindFull, expiry, identity), uint64(wrote))
 	if full := at.Append(b, position.Full); len(full) <= maxPayload {
 		b = full
@@ -289,9 +311,11 @@ func (tr *tracker) position(ctx context.Context, t *topology) (at position.Posit
 	if tr.pinned.Load() || tr.pinnedUntil.Load() != 0 {
 		tr.masterCalls.Add(1) // the master's position replaces the pin
 	}
+
 	if hasPosition, err := tr.coverMasterCalls(ctx, t); !hasPosition {
 		return nil, nil, err == nil
 	}
+
 	if last := tr.replica.Load(); last != nil {
 		seen = tr.probeReplica(ctx, last)
 		if at, ok = tr.readBound(ctx, t, seen); !ok {

@@ -67,12 +67,12 @@ type topology struct {
 	search   []*source
 
 	healthyReplicas, healthySearch []*source
-	lagging                        bool // some replica is out of rotation only because of its lag
-	leastRead, leastSearch         *source
+	lagging                        bool    // some replica is out of rotation only because of its lag
+	leastRead, leastSearch         *source // the lagging replica with the least lag, or nil
 
-	// reads and searches are the rings from which calls take turns; see weightedRing. Their length
-	// is a power of two, so a turn needs no division. A ring is empty if all available replicas lag
-	// and chooseWhenLagging must decide for each call.
+	// reads and searches are the rings from which each call takes the next source; see
+	// weightedRing. Their length is a power of two, so that needs no division. A ring is empty if
+	// all available replicas lag and chooseWhenLagging must decide for each call.
 	reads, searches []*source
 }
 
@@ -83,10 +83,12 @@ func newTopology(cfg *Config, l layout, old *topology, master *source) (*topolog
 	if err != nil {
 		return nil, err
 	}
+
 	t := &topology{cfg: cfg, layout: l, dialect: d, superseded: make(chan struct{}), timed: cfg.Trace || cfg.SlowQuery > 0}
 	if old != nil {
 		t.receipts = old.receipts
 	}
+
 	var errs []error
 	open := func(r role, field, dsn string) *source {
 		if old != nil {
@@ -102,6 +104,7 @@ func newTopology(cfg *Config, l layout, old *topology, master *source) (*topolog
 		}
 		return s
 	}
+
 	t.master = master
 	if master == nil {
 		t.master = open(roleMaster, "DataSource", l.master)
@@ -110,12 +113,14 @@ func newTopology(cfg *Config, l layout, old *topology, master *source) (*topolog
 	if d == dialect.SQLite && !inMemory(l.master) {
 		t.read = open(roleRead, "DataSource", l.master)
 	}
+
 	for i, dsn := range l.replicas {
 		t.replicas = append(t.replicas, open(roleReplica, fmt.Sprintf("DataSourceReplicas[%d]", i), dsn))
 	}
 	for i, dsn := range l.search {
 		t.search = append(t.search, open(roleSearch, fmt.Sprintf("DataSourceSearchReplicas[%d]", i), dsn))
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		if master != nil {
 			t.master, t.read = old.master, old.master // the caller still owns master
@@ -157,11 +162,13 @@ func (t *topology) hasReplicas() bool { return len(t.replicas)+len(t.search) > 0
 // withRotation returns a copy of t whose rotation reflects the current health of the sources.
 func (t *topology) withRotation() *topology {
 	c := *t
+
 	var lagRead, lagSearch []*source
 	c.healthyReplicas, lagRead = splitByHealth(t.replicas)
 	c.healthySearch, lagSearch = splitByHealth(t.search)
 	c.lagging = len(lagRead)+len(lagSearch) > 0
 	c.leastRead, c.leastSearch = leastLagging(lagRead), leastLagging(slices.Concat(lagSearch, lagRead))
+
 	c.reads = t.readRing(c.healthyReplicas, c.leastRead)
 	c.searches = weightedRing(c.healthySearch)
 	if len(c.searches) == 0 {
@@ -205,12 +212,14 @@ func leastLagging(list []*source) *source {
 	if len(list) == 0 {
 		return nil
 	}
+
 	type lag struct{ age, bytes int64 }
 	of := func(s *source) lag {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return lag{int64(s.state.lagTime), s.state.lagBytes}
 	}
+
 	best, found := list[0], of(list[0])
 	for _, s := range list[1:] {
 		if l := of(s); l.bytes < found.bytes || (l.bytes == found.bytes && l.age < found.age) {
@@ -228,6 +237,7 @@ func weightedRing(list []*source) []*source {
 	if len(list) < 2 {
 		return list
 	}
+
 	total := 0
 	weights, credit := make([]int, len(list)), make([]int, len(list))
 	for i, s := range list {
@@ -236,10 +246,12 @@ func weightedRing(list []*source) []*source {
 		s.mu.Unlock()
 		total += weights[i]
 	}
+
 	size := 64
 	for size < 20*len(list) {
 		size *= 2
 	}
+
 	r := make([]*source, size)
 	for i := range r {
 		best := 0

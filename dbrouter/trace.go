@@ -14,15 +14,18 @@ func (r *Router) logCall(ctx context.Context, t *topology, s *source, query stri
 	if slow && s != nil {
 		s.counts.slow.Add(1)
 	}
+
 	if !slow && !t.cfg.Trace {
 		return
 	}
+
 	level := slog.LevelInfo
 	message := "sql"
 	if slow {
 		level = slog.LevelWarn
 		message = "slow query"
 	}
+
 	attrs := []slog.Attr{slog.String("query", query), slog.Duration("took", took)}
 	if s != nil {
 		attrs = append(attrs, slog.String("role", string(s.role)), slog.String("source", s.name))
@@ -37,5 +40,6 @@ func (r *Router) logCall(ctx context.Context, t *topology, s *source, query stri
 		}
 		attrs = append(attrs, slog.String("error", text))
 	}
+
 	t.cfg.Logger.LogAttrs(ctx, level, message, attrs...)
 }

@@ -75,7 +75,7 @@ type tracker struct {
 	pinned atomic.Bool
 	// lostWrites is set once the session has required a position that a failover has lost.
 	lostWrites atomic.Bool
-	// pinnedUntil does the same until a time in Unix nanoseconds, after a token of kindPin.
+	// pinnedUntil is like pinned until a time in Unix nanoseconds, after a token of kindPin.
 	pinnedUntil atomic.Int64
 	// needPositionUntil, in Unix nanoseconds, excludes replicas that report no position until then.
 	// See noteUnboundedRead.
@@ -172,6 +172,7 @@ func (tr *tracker) require(p position.Position) {
 		if m.Covers(p) {
 			return
 		}
+
 		m = m.Merge(p)
 		if tr.required.CompareAndSwap(old, &m) {
 			return
@@ -200,6 +201,7 @@ func (tr *tracker) choose(ctx context.Context, rd *Reader, t *topology, tried []
 		return t.master
 	}
 
+	// In the usual case, the last probes show that a replica qualifies, and nothing is queried.
 	if len(tried) == 0 && tr.upToDate() {
 		need := tr.requirement()
 		if last := tr.replica.Load(); last != nil {
@@ -235,12 +237,15 @@ func (tr *tracker) chooseSlow(ctx context.Context, rd *Reader, t *topology, trie
 		}
 		tr.pinnedUntil.CompareAndSwap(until, 0)
 	}
+
 	hasPosition, err := tr.coverMasterCalls(ctx, t)
 	if err != nil {
 		return t.master
 	}
+
 	need := tr.requirement()
 	need.byTime = !hasPosition
+
 	last := tr.replica.Load()
 	var fallback *source // the session's replica, if it is usable but not preferred
 	if last != nil {
@@ -251,10 +256,12 @@ func (tr *tracker) chooseSlow(ctx context.Context, rd *Reader, t *topology, trie
 			}
 			fallback = last
 		}
+
 		seen := tr.probeReplica(ctx, last)
 		if seen != nil && !failed && t.serves(last, rd.search) && last.satisfiesAt(seen, need) {
 			return last // its previous probe was older than the token
 		}
+
 		// The session leaves its replica, so the next one must have all that was read there.
 		bound, ok := tr.readBound(ctx, t, seen)
 		if !ok {
@@ -262,6 +269,7 @@ func (tr *tracker) chooseSlow(ctx context.Context, rd *Reader, t *topology, trie
 		}
 		need.pos = need.pos.Merge(bound)
 	}
+
 	s := rd.caughtUpReplica(t, need, tried)
 	if s == nil && hasPosition {
 		s = rd.awaitReplica(ctx, t, need, tried)
@@ -269,6 +277,7 @@ func (tr *tracker) chooseSlow(ctx context.Context, rd *Reader, t *topology, trie
 			tr.r.sessionReads.waited.Add(1)
 		}
 	}
+
 	switch {
 	case s != nil:
 		tr.require(need.pos)
@@ -291,10 +300,12 @@ func (tr *tracker) coverMasterCalls(ctx context.Context, t *topology) (hasPositi
 	if tr.coveredCalls.Load() == count && open == 0 {
 		return true, nil
 	}
+
 	at, err := tr.r.masterPosition(ctx, t)
 	if at == nil {
 		return false, err
 	}
+
 	// A writable master's GTID set replaces the requirement: anything beyond it was lost in a
 	// failover, and no replica will ever have it. PostgreSQL's timelines account for such a loss by
 	// themselves.
@@ -303,8 +314,10 @@ func (tr *tracker) coverMasterCalls(ctx context.Context, t *topology) (hasPositi
 	} else if oldRequired != nil && !at.Covers(*oldRequired) {
 		tr.lostWrites.Store(true)
 	}
+
 	tr.replica.Store(nil) // the master's position covers all that was read there
 	tr.lastServer.Store(nil)
+
 	for {
 		covered := tr.coveredCalls.Load()
 		if covered >= count || tr.coveredCalls.CompareAndSwap(covered, count) {
@@ -319,6 +332,7 @@ func (tr *tracker) probeReplica(ctx context.Context, last *source) *probeResult 
 	if !last.inRotation() || last.lastProbe.Load().lacksPosition() {
 		return nil
 	}
+
 	v, err := tr.r.freshProbe(last).wait(ctx)
 	if on := tr.lastServer.Load(); err != nil || v.minPos == nil || (on != nil && on.server != v.Server) {
 		return nil

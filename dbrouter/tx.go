@@ -75,15 +75,18 @@ func (r *Router) retryTx(ctx context.Context, x transaction) error {
 				// The attempt's connection is idle again, and leads to the demoted server.
 				t.master.dropIdle(t.cfg)
 			}
+
 			if lostAt.IsZero() {
 				lostAt = time.Now()
 			} else if backoff.Sleep(ctx, masterRetryInterval) != nil {
 				return err
 			}
+
 			left := t.cfg.MasterWait - time.Since(lostAt)
 			if left <= 0 || t.closed {
 				return err
 			}
+
 			_, discovered := r.discoveryStatus()
 			timer := time.NewTimer(left)
 			select {
@@ -110,9 +113,13 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 		rc = r.takeReceipt(t)
 		defer r.receipts.put(rc)
 	}
+
 	tx, txCtx, err := r.master.beginTxx(ctx, x.opts, false)
 	readOnly := x.opts != nil && x.opts.ReadOnly
 	failures := &txFailures{t: t, readOnly: readOnly}
+
+	// failedWith returns the results for a failure that has the fault f. It keeps only the faults
+	// that another attempt can cure, and reports a master that is lost or read-only.
 	failedWith := func(f Fault, err error) (Fault, error) {
 		if txCtx != nil && masterLost(context.Cause(txCtx)) {
 			f = FaultConnection
@@ -129,20 +136,25 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 		return f, err
 	}
 	failed := func(err error) (Fault, error) { return failedWith(t.masterFault(err), err) }
+
 	if err != nil {
 		err = fmt.Errorf("dbrouter: run tx: begin: %w", err)
 		return failedWith(t.beginFault(err), err)
 	}
+
 	defer r.MarkWritten(ctx) // after the commit or rollback
 	if rc != nil {
 		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
 		sqlconn.Tracked(txCtx).Marker = rc.table.Write(string(t.dialect), rc.id, rc.number)
 	}
+
 	audit := &sqlconn.Audit{Failed: failures.record}
-	if l := sqlconn.Tracked(txCtx); l != nil {
-		l.Audit.Store(audit)
+	if call := sqlconn.Tracked(txCtx); call != nil {
+		call.Audit.Store(audit)
 	}
-	defer func() { // also when fn panics
+
+	// Roll back, also when fn panics. An attempt that may have left writes behind is not repeated.
+	defer func() {
 		if fault == FaultNone {
 			audit.Skip()
 		}
@@ -151,6 +163,7 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 		if fault == FaultNone || (!ended && audit.Clean()) {
 			return
 		}
+
 		if fault == FaultReadOnly {
 			t.master.dropIdle(t.cfg)
 		}
@@ -165,12 +178,15 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 		}
 		return failedWith(fault, err)
 	}
+
 	if lost := failures.cause(nil); lost != nil { // fn has ignored it
 		return failed(fmt.Errorf("dbrouter: run tx: %w", lost))
 	}
+
 	if err = context.Cause(txCtx); masterLost(err) {
 		return failed(err)
 	}
+
 	if err = tx.Commit(); err == nil {
 		return FaultNone, nil
 	}

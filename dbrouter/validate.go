@@ -29,6 +29,7 @@ var functionName = regexp.MustCompile(`^([\pL_][\pL\pN_$]*\.)?[\pL_][\pL\pN_$]*$
 func (cfg Config) validate() error {
 	var errs []error
 	invalid := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	d, err := dialect.Of(cfg.DriverName)
 	registered := slices.Clone(sql.Drivers())
 	slices.Sort(registered)
@@ -36,6 +37,7 @@ func (cfg Config) validate() error {
 	if have == "" {
 		have = "none"
 	}
+
 	switch {
 	case cfg.DriverName == "":
 		invalid(`DriverName is empty: set it to one of the registered drivers (%s)`, have)
@@ -44,6 +46,7 @@ func (cfg Config) validate() error {
 	case cfg.Connector == nil && !slices.Contains(registered, cfg.DriverName):
 		invalid("DriverName %q is not registered: import its driver, _ %q, or use one of the registered ones (%s)", cfg.DriverName, driverImports[cfg.DriverName], have)
 	}
+
 	if cfg.DataSource == "" {
 		invalid("DataSource is empty: set it to the data source of the master")
 	} else if err == nil {
@@ -51,6 +54,7 @@ func (cfg Config) validate() error {
 			invalid("DataSource %q %s", Redact(cfg.DataSource), why)
 		}
 	}
+
 	master := datasource.Endpoint(d, cfg.DataSource)
 	for _, list := range []struct {
 		name string
@@ -60,6 +64,7 @@ func (cfg Config) validate() error {
 			invalid("%s has %d entries: SQLite has no replicas, leave it empty", list.name, len(list.dsns))
 			continue
 		}
+
 		seen := map[string]int{}
 		for i, dsn := range list.dsns {
 			field := fmt.Sprintf("%s[%d]", list.name, i)
@@ -70,6 +75,7 @@ func (cfg Config) validate() error {
 			if why := datasource.Mismatch(d, dsn); err == nil && why != "" && cfg.Connector == nil {
 				invalid("%s %q %s", field, Redact(dsn), why)
 			}
+
 			e := datasource.Endpoint(d, dsn)
 			if e == master {
 				invalid("%s %q is the server of DataSource: remove it; without replicas, reads go to the master", field, Redact(dsn))
@@ -80,14 +86,17 @@ func (cfg Config) validate() error {
 			seen[e] = i
 		}
 	}
+
 	for i, name := range cfg.ReplicaFunctions {
 		if !functionName.MatchString(name) {
 			invalid("ReplicaFunctions[%d] is %q: write name or schema.name, without quotes, arguments or patterns", i, name)
 		}
 	}
+
 	if cfg.MaxOpenConns < 0 {
 		invalid("MaxOpenConns is %d: use a positive number, or 0 for 100", cfg.MaxOpenConns)
 	}
+
 	for _, f := range []struct {
 		name  string
 		value time.Duration
@@ -98,6 +107,7 @@ func (cfg Config) validate() error {
 			invalid("%s is %v: use a positive duration, or 0 for %s", f.name, f.value, f.usual)
 		}
 	}
+
 	if cfg.MonitorInterval > 0 && cfg.MonitorInterval < 5*time.Millisecond {
 		invalid("MonitorInterval is %v: use at least 5 ms, or 0 for 1 s", cfg.MonitorInterval)
 	}
@@ -105,6 +115,7 @@ func (cfg Config) validate() error {
 		invalid("QueryTimeout is %v: it is a time.Duration, so write %d * time.Second if you mean seconds; "+
 			"use at least 1 ms, or 0 for 30 s", cfg.QueryTimeout, int64(cfg.QueryTimeout))
 	}
+
 	if d == dialect.SQLite && cfg.RoleQuery+cfg.LagQuery != "" {
 		invalid("RoleQuery or LagQuery is set: SQLite has no replicas, leave them empty")
 	}

@@ -35,9 +35,11 @@ func metrics(t *prom.Table, s dbrouter.Stats) {
 	t.Gauge("master_sought_timestamp_seconds", "Unix time at which the current search for a master began, or 0 if there is a master.", unixSeconds(s.MasterSought))
 	t.Gauge("draining_pools", "Pools that were replaced and still have users.", float64(s.DrainingPools))
 	t.Gauge("draining_connections", "Connections in use in replaced pools. A lasting value means that the program holds one.", float64(s.DrainingConns))
+
 	if t.Describing() {
 		sourceMetrics(t, dbrouter.SourceStats{})
 	}
+
 	seen := map[[2]string]bool{}
 	for _, source := range s.Sources {
 		if key := [2]string{source.Role, source.Server}; !seen[key] { // Two may look alike.
@@ -50,6 +52,7 @@ func metrics(t *prom.Table, s dbrouter.Stats) {
 func sourceMetrics(t *prom.Table, s dbrouter.SourceStats) {
 	gauge := func(name, help string, v float64) { t.Gauges(name, help, "role", "source")(v, s.Role, s.Server) }
 	counter := func(name, help string, v float64) { t.Counters(name, help, "role", "source")(v, s.Role, s.Server) }
+
 	gauge("source_up", "1 while the data source is in rotation; for the master, while it responds.", prom.Bool(s.Healthy))
 	gauge("source_standby", "1 while the server is a replica or read-only. On the master it means that writes fail.", prom.Bool(s.Standby))
 	gauge("source_lagging", "1 while the replica is out of rotation only because of its lag.", prom.Bool(s.Lagging))
@@ -59,15 +62,18 @@ func sourceMetrics(t *prom.Table, s dbrouter.SourceStats) {
 	counter("source_moved_here_total", "Reads retried on this data source after another one failed.", float64(s.MovedHere))
 	counter("source_slow_statements_total", "Statements that took longer than SlowQuery.", float64(s.Slow))
 	gauge("source_frozen_connections", "Connections stuck in calls that get no response.", float64(s.Frozen))
+
 	gauge("pool_max_connections", "Maximum size of this process's pool.", float64(s.Pool.MaxOpenConnections))
 	counter("pool_waits_total", "Calls that waited for a connection. Steady growth means that the pool is too small or leaks.", float64(s.Pool.WaitCount))
 	counter("pool_wait_seconds_total", "Time that calls waited for a connection.", s.Pool.WaitDuration.Seconds())
+
 	if s.Lag >= 0 {
 		gauge("source_lag_bytes", "Bytes of the write-ahead log by which a PostgreSQL replica lags behind the master.", float64(s.Lag))
 	}
 	if s.LagTime >= 0 {
 		gauge("source_lag_seconds", "Age of the oldest change that the replica lacks, or 0 if it has caught up.", s.LagTime.Seconds())
 	}
+
 	connections := t.Gauges("pool_connections", "Connections of the pool, by state.", "role", "source", "state")
 	connections(float64(s.Pool.InUse), s.Role, s.Server, "in use")
 	connections(float64(s.Pool.Idle), s.Role, s.Server, "idle")

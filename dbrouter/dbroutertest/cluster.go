@@ -198,6 +198,7 @@ func (s *Server) awaitResponsive(ctx context.Context) error {
 	s.c.mu.Lock()
 	responsive := s.responsive
 	s.c.mu.Unlock()
+
 	select {
 	case <-responsive:
 		return nil

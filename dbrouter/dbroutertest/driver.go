@@ -26,6 +26,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err := c.s.awaitResponsive(ctx); err != nil {
 		return nil, err
 	}
+
 	var slow time.Duration
 	c.s.set(func() { slow = c.s.dial })
 	if slow > 0 {
@@ -33,6 +34,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 			return nil, err
 		}
 	}
+
 	n := &conn{s: c.s}
 	var err error
 	c.s.set(func() {
@@ -40,6 +42,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 			err = &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 			return
 		}
+
 		if c.s.conns == nil {
 			c.s.conns = map[*conn]bool{}
 		}
@@ -129,6 +132,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 		c.readOnly = c.readOnly || strings.HasSuffix(query, "READ ONLY")
 		return driver.RowsAffected(0), nil
 	}
+
 	if _, err := c.QueryContext(ctx, query, args); err != nil {
 		return nil, err
 	}
@@ -143,6 +147,8 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if err := c.lost(); err != nil {
 		return nil, err
 	}
+
+	// The router's own queries are not counted, and neither Slow nor Fail applies to them.
 	switch query {
 	case queries.Postgres, queries.PostgresRole:
 		return c.position(), nil
@@ -161,6 +167,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if strings.Contains(query, queries.ReceiptsName) {
 		return c.receipt(query)
 	}
+
 	var slow time.Duration
 	var fail error
 	s.set(func() {
@@ -168,6 +175,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		fail = s.fail
 		s.calls++
 	})
+
 	if slow > 0 {
 		if err := backoff.Sleep(ctx, slow); err != nil {
 			return nil, err
@@ -176,17 +184,21 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 			return nil, err
 		}
 	}
+
 	if fail != nil {
 		return nil, fail
 	}
+
 	if writes(query) {
 		return c.write()
 	}
+
 	if s.c.Answer != nil {
 		if columns, values, ok := s.c.Answer(s.number, query, args); ok {
 			return &rows{columns: columns, values: values}, nil
 		}
 	}
+
 	r := &rows{columns: []string{"server", "writes"}}
 	s.set(func() { r.values = [][]driver.Value{{int64(s.number), int64(s.applied())}} })
 	return r, nil
@@ -211,6 +223,7 @@ func (c *conn) write() (driver.Rows, error) {
 			err = &Error{"25006", "cannot write: read-only"}
 			return
 		}
+
 		s.c.log = append(s.c.log, time.Now())
 		s.wrote++
 		r.values = [][]driver.Value{{int64(s.number), int64(len(s.c.log))}}
@@ -226,6 +239,7 @@ func (c *conn) write() (driver.Rows, error) {
 func (c *conn) receipt(query string) (driver.Rows, error) {
 	var refuses bool
 	c.s.set(func() { refuses = c.s.standby || c.s.readOnly })
+
 	switch {
 	case query == queries.FindReceipts("postgres"):
 		return &rows{columns: []string{"table"}, values: [][]driver.Value{{queries.ReceiptsName}}}, nil
@@ -244,6 +258,7 @@ func (c *conn) position() *rows {
 	r := &rows{}
 	s.set(func() {
 		at, end := int64(base+record*s.applied()), int64(base+record*len(s.c.log))
+
 		r.columns = []string{"server", "read_only", "timeline", "inserted", "flushed"}
 		if s.standby {
 			r.columns = []string{"server", "read_only", "received_timeline", "replayed", "received"}

@@ -11,7 +11,8 @@ import (
 const (
 	minInterval = time.Second
 	maxInterval = 9 * time.Second
-	// pairInterval gives each of two gates its turn within 10 s. Larger groups cannot afford that.
+	// pairInterval lets each of two gates add a sentinel within 10 s. Larger groups cannot afford
+	// that.
 	pairInterval = 5 * time.Second
 
 	checkInterval = 100 * time.Millisecond
@@ -31,10 +32,11 @@ func (g *Gate) isDue(closed, sent time.Time) bool {
 		interval = pairInterval
 	}
 
-	// The gates take turns. One that opens no longer counts, so the next follows it at once.
-	hasTurn := age >= slices.Max(others) && slices.Min(others) >= interval
-	missedTurn := age >= interval*time.Duration(len(others)+1)
-	return hasTurn || missedTurn
+	// The gate whose newest sentinel is the oldest goes next. One that opens no longer counts, so
+	// the next follows it at once.
+	isNext := age >= slices.Max(others) && slices.Min(others) >= interval
+	wasSkipped := age >= interval*time.Duration(len(others)+1)
+	return isNext || wasSkipped
 }
 
 // otherAges returns how long the newest sentinels of the group's other gates have been waiting.

@@ -43,18 +43,23 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	defer cancel()
 	slow := time.NewTicker(slowDial)
 	defer slow.Stop()
+
 	c.survey.start(false)
 	dialed := map[string]bool{}
 	var refusal error
 	for {
 		dsn, changed := c.survey.responsive()
-		if wrongPassword(refusal) { // pgx takes the password of all hosts from the first one's line in .pgpass.
+		if wrongPassword(refusal) {
+			// pgx takes the password of all hosts from the first one's line in .pgpass, so only the
+			// whole list may work.
 			dsn = ""
 		}
+
 		if !dialed[dsn] {
 			dialed[dsn], pending[dsn] = true, true
 			c.survey.dials.Go(func() { c.dial(dials, dsn, results) })
 		}
+
 		select {
 		case r := <-results:
 			delete(pending, r.dsn)
@@ -84,6 +89,7 @@ func (c *Connector) dial(ctx context.Context, dsn string, results chan<- result)
 		c.survey.start(true)
 		r.err = sqlconn.ErrHung
 	} else {
+		// A dial counts as stuck from the end of ctx until the driver returns.
 		left := context.AfterFunc(ctx, func() { c.addStuck(dsn, 1) })
 		if dsn == "" {
 			r.conn, r.err = c.Connector.Connect(ctx)
@@ -94,6 +100,7 @@ func (c *Connector) dial(ctx context.Context, dsn string, results chan<- result)
 			c.addStuck(dsn, -1)
 		}
 	}
+
 	select {
 	case results <- r:
 	case <-ctx.Done():
@@ -103,6 +110,7 @@ func (c *Connector) dial(ctx context.Context, dsn string, results chan<- result)
 	}
 }
 
+// addStuck changes the number of stuck dials of dsn, and returns it.
 func (c *Connector) addStuck(dsn string, n int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,10 +1,10 @@
 // Package multihost gets connections past the silent hosts of a PostgreSQL data source that lists
 // several.
 //
-// A driver tries the hosts in turn and waits for each for connect_timeout or forever, which is longer
-// than the router lets a dial take. So when a dial is slow, a [Survey] dials each host alone, and a
-// [Connector] then gives the driver the list without those that did not respond. The driver still
-// chooses among the others. While dials are fast, it gets the data source unchanged.
+// A driver tries the hosts in order and waits for each for connect_timeout or forever, which is
+// longer than the router lets a dial take. So when a dial is slow, a [Survey] dials each host
+// alone, and a [Connector] then gives the driver the list without those that did not respond. The
+// driver still chooses among the others. While dials are fast, it gets the data source unchanged.
 package multihost
 
 import (
@@ -28,8 +28,8 @@ const (
 	surveyInterval = time.Second
 	// A host is silent if its login takes this much longer than twice its last one.
 	silenceWithRole = time.Second
-	// In a list without a required role, the next host may be a standby or another master. So a host
-	// keeps its turn for nearly as long as a dial may take.
+	// In a list without a required role, the next host may be a standby or another master. So a
+	// host keeps its place for nearly as long as a dial may take.
 	silenceWithoutRole = sqlconn.DialTimeout - time.Second
 )
 
@@ -76,12 +76,14 @@ func (s *Survey) Len() int { return s.list.Len() }
 func (s *Survey) responsive() (dsn string, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var indexes []int
 	for i, h := range s.hosts {
 		if !h.silent {
 			indexes = append(indexes, i)
 		}
 	}
+
 	if 0 < len(indexes) && len(indexes) < len(s.hosts) {
 		dsn = s.list.Select(indexes, nil)
 	}
@@ -92,11 +94,13 @@ func (s *Survey) responsive() (dsn string, changed <-chan struct{}) {
 func (s *Survey) start(all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for i := range s.hosts {
 		h := &s.hosts[i]
 		if (!all && !h.silent) || h.dialing || time.Since(h.began) < surveyInterval {
 			continue
 		}
+
 		h.dialing = true
 		h.began = time.Now()
 		silence := silenceWithoutRole
@@ -111,6 +115,7 @@ func (s *Survey) start(all bool) {
 func (s *Survey) dial(i int, silence time.Duration) {
 	ctx, cancel := context.WithTimeout(s.ctx, sqlconn.DialTimeout)
 	defer cancel()
+
 	h := &s.hosts[i]
 	began := time.Now()
 	late := time.AfterFunc(silence, func() {
@@ -120,6 +125,7 @@ func (s *Survey) dial(i int, silence time.Duration) {
 			s.markLocked(h, true)
 		}
 	})
+
 	timeout := map[string]string{"connect_timeout": strconv.Itoa(int(sqlconn.DialTimeout.Seconds()))}
 	conn, err := s.connect(ctx, s.list.Select([]int{i}, timeout))
 	inTime := late.Stop()
@@ -133,6 +139,7 @@ func (s *Survey) dial(i int, silence time.Duration) {
 		h.login = took
 	}
 	s.mu.Unlock()
+
 	if err == nil {
 		_ = conn.Close()
 	}
@@ -155,6 +162,7 @@ func (s *Survey) connect(ctx context.Context, dsn string) (driver.Conn, error) {
 	if closed {
 		return nil, net.ErrClosed
 	}
+
 	if c == nil {
 		var err error
 		if c, err = s.open(dsn); err != nil {
@@ -162,6 +170,7 @@ func (s *Survey) connect(ctx context.Context, dsn string) (driver.Conn, error) {
 		} else if c == nil {
 			return nil, errors.New("Config.Connector returned nil for a part of the list of hosts")
 		}
+
 		s.mu.Lock()
 		keep := s.connectors != nil && s.connectors[dsn] == nil
 		if keep {
@@ -173,6 +182,7 @@ func (s *Survey) connect(ctx context.Context, dsn string) (driver.Conn, error) {
 			return s.connect(ctx, dsn)
 		}
 	}
+
 	return c.Connect(ctx)
 }
 
@@ -183,6 +193,7 @@ func (s *Survey) Close() error {
 	connectors := s.connectors
 	s.connectors = nil
 	s.mu.Unlock()
+
 	var errs []error
 	for _, c := range connectors {
 		errs = append(errs, closeConnector(c))

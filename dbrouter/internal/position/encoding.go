@@ -40,6 +40,7 @@ func Parse(b []byte, f Format, wal bool) (p Position, ok bool) {
 		b = b[max(n, 0):]
 		return n > 0
 	}
+
 	for len(b) > 0 {
 		i := interval{first: 1, wal: wal}
 		if !read(&i.stream) || !read(&i.last) || (f == Full && !read(&i.first)) {
@@ -48,6 +49,7 @@ func Parse(b []byte, f Format, wal bool) (p Position, ok bool) {
 		if i.first == 0 || i.last < i.first-1 || (wal && len(p) > 0) {
 			return nil, false
 		}
+
 		if i.last >= i.first { // MariaDB's sequence number 0 stands for no transaction
 			p = append(p, i)
 		}

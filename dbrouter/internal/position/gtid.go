@@ -24,6 +24,7 @@ func ParseMySQL(set string) (Position, error) {
 		if !uuidPattern.MatchString(uuid) {
 			return nil, fmt.Errorf("malformed UUID in GTID set %.80q", entry)
 		}
+
 		next := interval{stream: hash(uuid)}
 		parts := strings.Split(rest, ":")
 		for i, part := range parts {
@@ -31,6 +32,7 @@ func ParseMySQL(set string) (Position, error) {
 				next = interval{stream: hash(uuid + ":" + part), tagged: true}
 				continue
 			}
+
 			from, to, isRange := strings.Cut(part, "-")
 			if !isRange {
 				to = from
@@ -40,6 +42,7 @@ func ParseMySQL(set string) (Position, error) {
 			if err1 != nil || err2 != nil || first == 0 || last < first {
 				return nil, fmt.Errorf("malformed interval in GTID set %.80q", entry)
 			}
+
 			next.first = first
 			next.last = last
 			p = append(p, next)
@@ -65,6 +68,7 @@ func ParseMariaDB(list string) (GTIDList, error) {
 		if err1 != nil || err2 != nil || err3 != nil {
 			return nil, fmt.Errorf("malformed GTID %.80q", entry)
 		}
+
 		if sequence > 0 {
 			l = append(l, gtid{domain, server, sequence})
 		}

@@ -54,6 +54,8 @@ func (p Position) Covers(q Position) bool {
 	if q.IsWAL() {
 		return p.IsWAL() && p.Timeline() >= q.Timeline() && p.LSN() >= q.LSN()
 	}
+
+	// Both lists are sorted, so one pass finds the only interval of p that can contain each of q.
 	for _, want := range q {
 		for len(p) > 0 && (p[0].stream < want.stream || (p[0].stream == want.stream && p[0].last < want.last)) {
 			p = p[1:]
@@ -116,6 +118,7 @@ func normalize(p Position) Position {
 	slices.SortFunc(p, func(a, b interval) int {
 		return cmp.Or(cmp.Compare(a.stream, b.stream), cmp.Compare(a.first, b.first))
 	})
+
 	joined := p[:0]
 	for _, next := range p {
 		if i := len(joined) - 1; i >= 0 && joined[i].stream == next.stream && next.first-1 <= joined[i].last {

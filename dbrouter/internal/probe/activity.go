@@ -104,8 +104,8 @@ func (r *run) sessions(ctx context.Context, session uint64) []row {
 	return sessions
 }
 
-// mayExist tells a MySQL session that has ended from one that runs another user's routine or
-// trigger. For that time it counts as the other user's, and is not listed either.
+// mayExist distinguishes a MySQL session that has ended from one that runs another user's routine
+// or trigger. For that time it counts as the other user's, and is not listed either.
 func (r *run) mayExist(ctx context.Context, session uint64) bool {
 	_, err := r.rows(ctx, fmt.Sprintf(queries.MySQLExplain, session))
 	if dialect.MySQL.HasCode(err, syntaxError) {

@@ -14,6 +14,8 @@ import (
 
 var errNoBinlog = errors.New("its binary log is off: enable log_bin")
 
+// postgres fills in the positions of rep from a PostgreSQL server's row. Only a standby has
+// replayed an LSN.
 func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 	if v["replayed"] != "" {
 		timeline := cmp.Or(v.number("received_timeline"), v.number("stored_timeline"), 1)
@@ -24,16 +26,19 @@ func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 		rep.Sendable = rep.Applied
 		return
 	}
+
 	if v["inserted"] == "" {
 		rep.positionErr = errors.New("it reports no LSN")
 		return
 	}
+
 	timeline, page, flushed := v.number("timeline"), v.number("page_size"), v.number("flushed")
 	end := func(lsn uint64) position.Position {
 		return position.WAL(timeline, position.RecordEnd(lsn, page, v.number("segment_size")))
 	}
 	rep.Written, rep.Sendable = end(v.number("inserted")), end(flushed)
 	rep.MidRecord = page > 0 && flushed%page == 0
+
 	rep.positionErr = errors.New("it is not a physical standby, so its log is unrelated to the master's")
 	if !r.Master {
 		v, err := r.row(ctx, queries.PostgresSubscriber)
@@ -41,6 +46,8 @@ func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 	}
 }
 
+// mariadb fills in the positions of rep from a MariaDB server's row. It returns Report.positionErr,
+// which explains a position that is nil, and so returns an error even if none is.
 func mariadb(v row, rep *Report) error {
 	applied, err1 := position.ParseMariaDB(v["applied"])
 	logged, err2 := position.ParseMariaDB(v["logged"])
@@ -48,13 +55,16 @@ func mariadb(v row, rep *Report) error {
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return err
 	}
+
 	rep.lastApplied, rep.history = applied, slices.Concat(history, applied)
 	if len(applied) > 0 {
 		rep.Applied = applied.Position()
 	}
+
 	if !v.flag("log_bin") {
 		return errNoBinlog
 	}
+
 	rep.Written = slices.Concat(applied, logged).Position()
 	rep.Sendable = rep.Written
 	if v.flag("log_applied") {
@@ -63,6 +73,8 @@ func mariadb(v row, rep *Report) error {
 	return errors.New("it has applied no replicated transaction (gtid_slave_pos is empty)")
 }
 
+// mysql fills in the positions of rep from a MySQL server's row, and returns Report.positionErr.
+// Without GTIDs it uses offsets in the binary log.
 func (r *run) mysql(ctx context.Context, v row, rep *Report) (err error) {
 	// In the other modes new transactions get no GTID, although the set may contain old ones.
 	if strings.HasPrefix(v["gtid_mode"], "ON") {
@@ -73,10 +85,12 @@ func (r *run) mysql(ctx context.Context, v row, rep *Report) (err error) {
 		rep.Sendable = rep.Applied
 		return nil
 	}
+
 	rep.binlog = v["uuid"]
 	if r.Master && !v.flag("log_bin") {
 		return errNoBinlog
 	}
+
 	if r.Master || !rep.ReadOnly {
 		var status row
 		if status, err = r.row(ctx, queries.BinlogStatus, queries.MasterStatus); err == nil {
@@ -84,15 +98,18 @@ func (r *run) mysql(ctx context.Context, v row, rep *Report) (err error) {
 			rep.Sendable = rep.Written
 		}
 	}
+
 	if !r.Master {
 		err = r.replicaStatus(ctx, rep)
 	}
+
 	if err != nil {
 		return fmt.Errorf("GTIDs are off (set gtid_mode=ON, or grant REPLICATION CLIENT): %w", err)
 	}
 	return errors.New("GTIDs are off, and it has no replication source")
 }
 
+// replicaStatus adds how far each replication channel has applied the binary log of its source.
 func (r *run) replicaStatus(ctx context.Context, rep *Report) error {
 	channels, err := r.rows(ctx, queries.ReplicaStatus)
 	for _, c := range channels {

@@ -89,6 +89,7 @@ func (p *Prober) Ping(ctx context.Context, conn driver.Conn) error {
 func (p *Prober) Probe(ctx context.Context, conn driver.Conn, timeout time.Duration) (Report, error) {
 	r := &run{Prober: p, conn: conn, timeout: timeout}
 	rep := Report{Sent: time.Now()}
+
 	if err := r.inspect(ctx, &rep); err != nil {
 		rep.RoleErr = err
 		rep.positionErr = err
@@ -96,11 +97,13 @@ func (p *Prober) Probe(ctx context.Context, conn driver.Conn, timeout time.Durat
 			return Report{}, err
 		}
 	}
+
 	if rep.galera {
 		if v, err := r.row(ctx, queries.GaleraReady); err == nil && !v.flag("value") {
 			return Report{}, errNoQuorum
 		}
 	}
+
 	if p.RoleQuery != "" {
 		if replica, err := r.customRole(ctx); err != nil {
 			rep.RoleErr = fmt.Errorf("RoleQuery: %w", err)
@@ -109,18 +112,21 @@ func (p *Prober) Probe(ctx context.Context, conn driver.Conn, timeout time.Durat
 			rep.RoleErr = nil
 		}
 	}
+
 	rep.Latency = time.Since(rep.Sent)
 	return rep, r.failure
 }
 
 // inspect fills in rep. It returns an error if the server does not even report its role.
 func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
+	// The server is usually the one of the last probe, so start with that product's query.
 	var v row
 	known := r.last.Load()
 	if known != nil {
 		rep.product = *known
 		v, rep.positionErr = r.positionRow(ctx, known)
 	}
+
 	if v == nil {
 		if v, err = r.row(ctx, r.roleQuery()); err != nil {
 			return err
@@ -129,6 +135,7 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 	if v["server"] == "" {
 		return errResponse
 	}
+
 	// A position query that fails may belong to another product, so look at that again too.
 	if known == nil || known.server != v["server"] || (rep.positionErr != nil && !known.aurora) {
 		if rep.product, err = r.describe(ctx, v["server"]); err != nil {
@@ -141,6 +148,7 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 			}
 		}
 	}
+
 	rep.Server, rep.ReadOnly = v["server"], v.flag("read_only") || v.flag("innodb_read_only")
 	switch {
 	case rep.positionErr != nil:
@@ -156,6 +164,7 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 	return nil
 }
 
+// positionRow runs the query for the role and the position that suits the product.
 func (r *run) positionRow(ctx context.Context, p *product) (row, error) {
 	switch {
 	case p.aurora:
@@ -184,12 +193,14 @@ func (r *run) describe(ctx context.Context, server string) (product, error) {
 		if err != nil {
 			return p, err
 		}
+
 		v := row{}
 		for _, variable := range rows {
 			v[variable["variable_name"]] = variable["value"]
 		}
 		p.mariadb, p.galera, p.aurora = v["gtid_domain_id"] != "", v.flag("wsrep_on"), v["aurora_version"] != ""
 	}
+
 	r.last.Store(&p)
 	return p, nil
 }
@@ -199,6 +210,7 @@ func (r *run) customRole(ctx context.Context) (replica bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	switch strings.ToLower(text) {
 	case "true", "t", "1", "on", "replica", "standby", "secondary", "reader":
 		return true, nil
@@ -219,11 +231,13 @@ func (p *Prober) Lag(ctx context.Context, conn driver.Conn, timeout time.Duratio
 	if p.Dialect == dialect.Postgres {
 		aurora = queries.AuroraPostgresLag
 	}
+
 	r := &run{Prober: p, conn: conn, timeout: timeout}
 	text, err := r.value(ctx, cmp.Or(p.LagQuery, aurora))
 	if err != nil {
 		return 0, err
 	}
+
 	// Clock skew can make a heartbeat's age slightly negative, but -1 commonly means unknown.
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds > -1 {
 		return time.Duration(min(max(seconds, 0), 1e9) * float64(time.Second)), nil

@@ -47,6 +47,7 @@ func (r *run) rows(ctx context.Context, query string) ([]row, error) {
 	if r.failure != nil {
 		return nil, r.failure
 	}
+
 	ctx, cancel := cpulag.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	rows, err := fetch(ctx, r.conn, query)
@@ -68,6 +69,7 @@ func (r *run) row(ctx context.Context, query string, alternatives ...string) (ro
 	if err == nil {
 		err = fmt.Errorf("the query returned %d rows instead of one", len(rows))
 	}
+
 	for _, query := range alternatives {
 		if v, err := r.row(ctx, query); err == nil {
 			return v, nil
@@ -85,6 +87,7 @@ func (r *run) value(ctx context.Context, query string) (string, error) {
 	if len(v) != 1 {
 		return "", fmt.Errorf("the query returned %d columns instead of one", len(v))
 	}
+
 	for _, text := range v {
 		if text != "" {
 			return text, nil
@@ -99,11 +102,13 @@ func fetch(ctx context.Context, conn driver.Conn, query string) ([]row, error) {
 			return collect(rows, err)
 		}
 	}
+
 	stmt, err := conn.Prepare(query)
 	if err != nil {
 		return nil, err
 	}
 	defer stmt.Close()
+
 	if q, ok := stmt.(driver.StmtQueryContext); ok {
 		return collect(q.QueryContext(ctx, nil))
 	}
@@ -116,6 +121,7 @@ func collect(rows driver.Rows, err error) ([]row, error) {
 		return nil, err
 	}
 	defer rows.Close()
+
 	columns := rows.Columns()
 	values := make([]driver.Value, len(columns))
 	var all []row
@@ -125,6 +131,7 @@ func collect(rows driver.Rows, err error) ([]row, error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		r := make(row, len(columns))
 		for i, v := range values {
 			text := ""

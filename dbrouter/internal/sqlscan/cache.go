@@ -41,6 +41,7 @@ func (c *Cache) Classify(query string) Class {
 	if e := c.slot(query).Load(); e != nil && e.query == query && e.declared == declared {
 		return e.class
 	}
+
 	var in scope
 	if declared != nil {
 		in.declared = *declared

@@ -76,10 +76,12 @@ func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bo
 	for _, escapes := range sqltoken.EscapeModes(d, query) {
 		w := window{next: ";"}
 		dynamic := false
+
 		shift := func(next string) bool {
 			w = window{w.token, w.next, next, depth == 0 && w.token == ";" && w.next != ";"}
 			return match(w)
 		}
+
 		for rest := query; rest != ""; {
 			kind, n := sqltoken.Syntax{Dialect: d, Escapes: escapes}.Next(rest)
 			text := rest[:n]
@@ -106,6 +108,7 @@ func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bo
 				}
 			}
 		}
+
 		if shift("") {
 			return true
 		}

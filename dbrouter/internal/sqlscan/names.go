@@ -24,6 +24,7 @@ var effects = strings.Fields(`
 	nextval setval currval lastval last_insert_id last_insert_rowid txid_current pg_current_xact_id
 	pg_notify lo_create lo_import lo_put dblink set_config query_to_xml`)
 
+// hasEffect reports whether the name of a function suggests that it must run on the master.
 func hasEffect(function string) bool {
 	return function == "ts_stat" || function == "ts_rewrite" || (!builtin[function] &&
 		slices.ContainsFunc(effects, func(part string) bool { return strings.Contains(function, part) }))

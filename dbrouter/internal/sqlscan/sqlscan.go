@@ -49,11 +49,13 @@ func scan(d dialect.Dialect, query string, in scope) Class {
 		if slices.Contains(tokens, ";") && (ok || d != dialect.Postgres) {
 			return Write
 		}
+
 		if ok {
 			class = max(class, classify(d, tokens, in))
 			readable = true
 		}
 	}
+
 	if !readable {
 		return Write
 	}
@@ -82,16 +84,19 @@ func tokenize(tokens []string, syntax sqltoken.Syntax, query string) (_ []string
 		}
 		query = query[n:]
 	}
+
 	for len(tokens) > 0 && tokens[len(tokens)-1] == ";" {
 		tokens = tokens[:len(tokens)-1]
 	}
 	return tokens, true
 }
 
+// classify returns the class of one statement, given its tokens.
 func classify(d dialect.Dialect, tokens []string, in scope) (class Class) {
 	for len(tokens) > 0 && tokens[0] == "(" {
 		tokens = tokens[1:]
 	}
+
 	at := func(i int) string {
 		if i < 0 || i >= len(tokens) {
 			return ""
@@ -157,6 +162,7 @@ func followsTable(tokens []string) bool {
 	if n < 2 || tokens[n-1] != ")" {
 		return n >= 2 && tokens[n-2] == "with" && tokens[n-1] == "ordinality"
 	}
+
 	for i, depth := n-1, 0; i > 0; i-- {
 		if tokens[i] == ")" {
 			depth++
@@ -183,6 +189,7 @@ func isLocal(tokens []string, args []driver.NamedValue) bool {
 	depth := 0
 	commas := 0
 	last := ""
+
 	for _, token := range tokens {
 		switch token {
 		case "(", "[":
@@ -190,6 +197,7 @@ func isLocal(tokens []string, args []driver.NamedValue) bool {
 		case ")", "]":
 			depth--
 		}
+
 		switch {
 		case depth < 0:
 			last = strings.TrimSuffix(strings.TrimSuffix(last, "::boolean"), "::bool")

@@ -15,6 +15,7 @@ func split(d dialect.Dialect, query, escaping string) (heads []head, wellFormed 
 	for i, words := 0, 0; i < len(query) && (i <= lastSemicolon || words < 3); {
 		rest := query[i:]
 		kind, n := sqltoken.Syntax{Dialect: d, Escapes: escaping}.Next(rest)
+
 		switch {
 		case kind == sqltoken.Executable && (words == 0 || i < lastSemicolon):
 			return append(heads, head{}), true // whether this is code depends on the server's version
@@ -31,6 +32,7 @@ func split(d dialect.Dialect, query, escaping string) (heads []head, wellFormed 
 			heads[len(heads)-1].words[words] = word
 			words++
 		}
+
 		i += n
 	}
 	return heads, true

@@ -44,6 +44,7 @@ func factsOf(d dialect.Dialect, heads []head) (facts Facts) {
 	if !anyEndsTx(d, heads) {
 		facts |= KeepsTx
 	}
+
 	switch {
 	case len(heads) > 0 && heads[0].is("create", "alter", "drop", "rename", "optimize"):
 		facts |= DDL

@@ -62,13 +62,13 @@ func mayNameTimeout(d dialect.Dialect, query string) bool {
 
 		switch after[0] {
 		case 't', 'T':
-			if meet(before, "statement_", after, "timeout") ||
-				meet(before, "max_statement_", after, "time") ||
-				meet(before, "max_execution_", after, "time") {
+			if joins(before, "statement_", after, "timeout") ||
+				joins(before, "max_statement_", after, "time") ||
+				joins(before, "max_execution_", after, "time") {
 				return true
 			}
 		case 'c', 'C':
-			if d == dialect.Postgres && meet(before, "set_", after, "config") {
+			if d == dialect.Postgres && joins(before, "set_", after, "config") {
 				argument := strings.TrimLeft(after[len("config"):], "( \t\r\n")
 				if !strings.HasPrefix(argument, "'") {
 					return true
@@ -78,8 +78,8 @@ func mayNameTimeout(d dialect.Dialect, query string) bool {
 	}
 }
 
-// meet reports whether before ends with suffix and after starts with prefix, in any case.
-func meet(before, suffix, after, prefix string) bool {
+// joins reports whether before ends with suffix and after starts with prefix, in any case.
+func joins(before, suffix, after, prefix string) bool {
 	return len(before) >= len(suffix) && strings.EqualFold(before[len(before)-len(suffix):], suffix) &&
 		len(after) >= len(prefix) && strings.EqualFold(after[:len(prefix)], prefix)
 }
@@ -110,6 +110,7 @@ func isSingle(d dialect.Dialect, query string) bool {
 	if !strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") {
 		return true
 	}
+
 	for _, escaping := range sqltoken.EscapeModes(d, query) {
 		ended := false
 		for rest := query; rest != ""; {
@@ -117,6 +118,7 @@ func isSingle(d dialect.Dialect, query string) bool {
 			if kind == sqltoken.Executable || kind == sqltoken.Unterminated || (ended && !isBlank(kind)) {
 				return false
 			}
+
 			ended = ended || rest[0] == ';'
 			rest = rest[n:]
 		}

@@ -118,7 +118,8 @@ func (s *source) problems(t *topology) (all []problem) {
 		all = append(all, problem{redactIn(fmt.Sprintf(format, args...), s.dsn), remedy})
 	}
 
-	v, replicated := s.lastProbe.Load(), len(t.replicas)+len(t.search) > 0
+	v := s.lastProbe.Load()
+	replicated := len(t.replicas)+len(t.search) > 0
 	if err := s.loginErr.Load(); err != nil {
 		add("check the credentials and the server's connection limit", "new connections fail: %v", *err)
 	}

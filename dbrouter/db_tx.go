@@ -169,7 +169,9 @@ func (tx *handleTx) restart(ctx context.Context, op *operation, err error) error
 			c.held.Discard()
 		}
 		c.release()
-		tx.base, tx.scope, tx.failed = nil, scope{}, hideBadConn(err)
+		tx.base = nil
+		tx.scope = scope{}
+		tx.failed = hideBadConn(err)
 
 		if !w.retry(wait, &err) {
 			return hideBadConn(err)

@@ -157,8 +157,11 @@ func (cand *candidate) record(c candidacy, err error) {
 	cand.err = err
 	if !errors.Is(err, context.DeadlineExceeded) {
 		cand.timeouts = 0
-	} else if cand.timeouts++; cand.writable && cand.timeouts < cand.pool.maxTimeouts() {
-		return
+	} else {
+		cand.timeouts++
+		if cand.writable && cand.timeouts < cand.pool.maxTimeouts() {
+			return
+		}
 	}
 
 	cand.candidacy = c
@@ -227,7 +230,8 @@ func (r *Router) discoverMaster(d *discovery) {
 				continue
 			}
 			if cand := newCandidate(s.dsn, s); cand != nil {
-				others, dsns = append(others, cand), append(dsns, s.dsn)
+				others = append(others, cand)
+				dsns = append(dsns, s.dsn)
 			}
 		}
 	}

@@ -95,7 +95,8 @@ func locateMaster(ctx context.Context, cfg *Config, l layout, timeout time.Durat
 	defer cancel()
 
 	all := l.all()
-	candidacies, errs := make([]candidacy, len(all)), make([]error, len(all))
+	candidacies := make([]candidacy, len(all))
+	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, dsn := range all {
 		wg.Go(func() {
@@ -107,7 +108,8 @@ func locateMaster(ctx context.Context, cfg *Config, l layout, timeout time.Durat
 			defer s.close()
 
 			rep, err := s.probeOn(ctx, s.probePool, timeout, timeout)
-			candidacies[i], errs[i] = candidacyOf(dsn, false, rep, err), cmp.Or(err, rep.RoleErr)
+			candidacies[i] = candidacyOf(dsn, false, rep, err)
+			errs[i] = cmp.Or(err, rep.RoleErr)
 			if candidacies[i].writable {
 				time.AfterFunc(cfg.testSlack.Of(firstDialTimeout), cancel)
 			}

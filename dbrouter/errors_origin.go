@@ -72,7 +72,8 @@ func (x *txFailures) record(ctx context.Context, err error) {
 	case fault == FaultRetry, fault == FaultReadOnly:
 		x.refusals = append(x.refusals, err)
 	case contextEnded(ctx), fault == FaultNone && errors.Is(err, context.DeadlineExceeded):
-		x.gaveUp, x.canceled = true, append(x.canceled, err)
+		x.gaveUp = true
+		x.canceled = append(x.canceled, err)
 	case fault == FaultConnection && !x.gaveUp:
 		x.lost = append(x.lost, err)
 	}

@@ -212,7 +212,8 @@ func (r *Router) reportFailure(s *source, err error) {
 // discovery.
 func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 	s.mu.Lock()
-	was, lags := s.healthy, errors.Is(err, errExceedsMaxLag)
+	was := s.healthy
+	lags := errors.Is(err, errExceedsMaxLag)
 	changed := was || lags != s.lagging
 	s.healthy = false
 	s.lagging = lags

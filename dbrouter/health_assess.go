@@ -127,7 +127,8 @@ func (r *Router) measureLag(ctx context.Context, t *topology, s *source, v *prob
 			// The standby may report an old timeline, on which it would seem to lack every sample.
 			at = position.WAL(max(at.Timeline(), sendable.Timeline()), at.LSN())
 		}
-		bytes, age = max(at.Behind(sendable), at.Behind(v.Visible)), r.history.lagOf(at)
+		bytes = max(at.Behind(sendable), at.Behind(v.Visible))
+		age = r.history.lagOf(at)
 	}
 
 	if !s.prober.MeasuresLag(&v.Report) {

@@ -182,7 +182,8 @@ func masterResult(rep probe.Report) *probeResult {
 // writes the replica has. If the master cannot confirm that, a server that followed it at its last
 // probe keeps that position, or advances it if it still replicates from the same origin.
 func (r *Router) verifyPosition(ctx context.Context, t *topology, s *source, rep probe.Report) *probeResult {
-	master, last := t.master.lastProbe.Load(), s.lastProbe.Load()
+	master := t.master.lastProbe.Load()
+	last := s.lastProbe.Load()
 	v := &probeResult{Report: rep, posErr: errMasterUnprobed}
 	switch {
 	case master == unprobed:
@@ -198,7 +199,8 @@ func (r *Router) verifyPosition(ctx context.Context, t *topology, s *source, rep
 		return masterResult(rep)
 	case rep.Applied.IsWAL() && rep.SameServer(&last.Report) && last.divergedFrom != "" && last.divergedFrom == master.Server:
 		// The master's LSN may overtake it, but a standby cannot rejoin without a restart.
-		v.posErr, v.divergedFrom = probe.ErrDiverged, last.divergedFrom
+		v.posErr = probe.ErrDiverged
+		v.divergedFrom = last.divergedFrom
 		return v
 	}
 

@@ -292,7 +292,8 @@ func (c *masterCall) hadNoEffect(ctx context.Context, err error) bool {
 // reads and got no response. Its session must then not require the master's position, which cannot
 // be had during an outage: the session could use no replica.
 func (r *Router) failedWithoutEffect(ctx context.Context, t *topology, query string, err error) bool {
-	fault, unknown := t.masterFault(err), errors.Is(err, ErrUnknownOutcome)
+	fault := t.masterFault(err)
+	unknown := errors.Is(err, ErrUnknownOutcome)
 	if !unknown && (errors.Is(err, t.masterErr) || repeatable(t.dialect, query, fault, err)) {
 		return true
 	}

@@ -280,7 +280,8 @@ func (r *Router) knownBehind(replicas []*source, at position.Position) bool {
 // had received after those writes and all that any has applied, or nil. Waiting for proof instead
 // would make every read fail for as long as the master is down.
 func (c *readCall) drainedReplica(ctx context.Context, count uint64) *source {
-	r, replicas := c.rd.r, c.t.rotation(true)
+	r := c.rd.r
+	replicas := c.t.rotation(true)
 
 	received := r.writes.received.Load()
 	if received == nil || received.count < count {

@@ -279,7 +279,8 @@ func (tr *tracker) piece(t *topology, at position.Position, ok bool) string {
 		}
 	}
 
-	wrote, until := tr.lastWrite.Load(), time.Unix(0, tr.pinnedUntil.Load())
+	wrote := tr.lastWrite.Load()
+	until := time.Unix(0, tr.pinnedUntil.Load())
 	if tr.openResults.Load() > 0 {
 		wrote = now.UnixNano()
 	} else if now.Sub(time.Unix(0, wrote)) > t.cfg.TokenTTL {

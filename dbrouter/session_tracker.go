@@ -296,7 +296,9 @@ func (tr *tracker) chooseSlow(ctx context.Context, rd *Reader, t *topology, trie
 // servers.
 func (tr *tracker) coverMasterCalls(ctx context.Context, t *topology) (hasPosition bool, err error) {
 	// Load these before the probe, which may not cover calls that end later.
-	count, open, oldRequired := tr.masterCalls.Load(), tr.openResults.Load(), tr.required.Load()
+	count := tr.masterCalls.Load()
+	open := tr.openResults.Load()
+	oldRequired := tr.required.Load()
 	if tr.coveredCalls.Load() == count && open == 0 {
 		return true, nil
 	}

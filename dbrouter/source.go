@@ -170,7 +170,9 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		c.Served = func() { s.gate.Open() }
 	}
 	if d != dialect.SQLite {
-		c.InFlight, c.Connected, c.Refused = &s.inFlight, s.connected, s.noteLoginError
+		c.InFlight = &s.inFlight
+		c.Connected = s.connected
+		c.Refused = s.noteLoginError
 		c.Margin = func() time.Duration { return cpulag.Extend(s.testSlack.Of(responseMargin)) }
 		c.ResumeTimeout = func() time.Duration { return s.testSlack.Of(probeTimeout) }
 		c.Silent = s.noteSilence

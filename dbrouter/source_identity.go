@@ -56,7 +56,8 @@ func (ss *serverSet) responded(server string) {
 	if known && server != ss.latest {
 		ss.balancedUntil.Store(now.Add(balancedTTL).UnixNano())
 	}
-	ss.seen[server], ss.latest = now, server
+	ss.seen[server] = now
+	ss.latest = server
 }
 
 // probed records the server that responded to a probe. It reports whether that server seems to
@@ -148,7 +149,8 @@ func (g *connGuard) Admit(ctx context.Context) error {
 		return nil
 	}
 
-	rt, r := routeOf(ctx), g.s.router.Load()
+	rt := routeOf(ctx)
+	r := g.s.router.Load()
 	if r == nil || (g.need.asOf == 0 && (rt == nil || (rt.session == nil && rt.stale == 0))) {
 		return nil
 	}
@@ -180,7 +182,8 @@ func (g *connGuard) Admit(ctx context.Context) error {
 // verify checks that the connection's server meets need and has everything that the server of the
 // previous read, if any, may have shown. It returns the server's identity.
 func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, previous *serverRef) (server string, err error) {
-	s, v := g.s, g.s.lastProbe.Load()
+	s := g.s
+	v := g.s.lastProbe.Load()
 	if v.lacksPosition() && need.asOf == 0 {
 		return g.server, nil
 	}

@@ -123,7 +123,9 @@ func newTopology(cfg *Config, l layout, old *topology, master *source) (*topolog
 
 	if err := errors.Join(errs...); err != nil {
 		if master != nil {
-			t.master, t.read = old.master, old.master // the caller still owns master
+			// The caller still owns master, so discard must not close it.
+			t.master = old.master
+			t.read = old.master
 		}
 		t.discard(old)
 		return nil, fmt.Errorf("%w: correct the data source", err)
@@ -167,7 +169,8 @@ func (t *topology) withRotation() *topology {
 	c.healthyReplicas, lagRead = splitByHealth(t.replicas)
 	c.healthySearch, lagSearch = splitByHealth(t.search)
 	c.lagging = len(lagRead)+len(lagSearch) > 0
-	c.leastRead, c.leastSearch = leastLagging(lagRead), leastLagging(slices.Concat(lagSearch, lagRead))
+	c.leastRead = leastLagging(lagRead)
+	c.leastSearch = leastLagging(slices.Concat(lagSearch, lagRead))
 
 	c.reads = t.readRing(c.healthyReplicas, c.leastRead)
 	c.searches = weightedRing(c.healthySearch)
@@ -220,7 +223,8 @@ func leastLagging(list []*source) *source {
 		return lag{int64(s.state.lagTime), s.state.lagBytes}
 	}
 
-	best, found := list[0], of(list[0])
+	best := list[0]
+	found := of(list[0])
 	for _, s := range list[1:] {
 		if l := of(s); l.bytes < found.bytes || (l.bytes == found.bytes && l.age < found.age) {
 			best = s
@@ -239,7 +243,8 @@ func weightedRing(list []*source) []*source {
 	}
 
 	total := 0
-	weights, credit := make([]int, len(list)), make([]int, len(list))
+	weights := make([]int, len(list))
+	credit := make([]int, len(list))
 	for i, s := range list {
 		s.mu.Lock()
 		weights[i] = max(s.weight, 1)

@@ -211,7 +211,9 @@ func (t *topology) inherit(old *topology) {
 			s.standby = s.standby || o.standby
 			o.mu.Unlock()
 
-			if v, last := *s.lastProbe.Load(), o.lastProbe.Load(); v.SameServer(&last.Report) {
+			v := *s.lastProbe.Load()
+			last := o.lastProbe.Load()
+			if v.SameServer(&last.Report) {
 				v.divergedFrom = last.divergedFrom
 				s.lastProbe.Store(&v)
 			}

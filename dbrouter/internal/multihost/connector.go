@@ -56,7 +56,8 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		}
 
 		if !dialed[dsn] {
-			dialed[dsn], pending[dsn] = true, true
+			dialed[dsn] = true
+			pending[dsn] = true
 			c.survey.dials.Go(func() { c.dial(dials, dsn, results) })
 		}
 

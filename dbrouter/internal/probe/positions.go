@@ -32,11 +32,14 @@ func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 		return
 	}
 
-	timeline, page, flushed := v.number("timeline"), v.number("page_size"), v.number("flushed")
+	timeline := v.number("timeline")
+	page := v.number("page_size")
+	flushed := v.number("flushed")
 	end := func(lsn uint64) position.Position {
 		return position.WAL(timeline, position.RecordEnd(lsn, page, v.number("segment_size")))
 	}
-	rep.Written, rep.Sendable = end(v.number("inserted")), end(flushed)
+	rep.Written = end(v.number("inserted"))
+	rep.Sendable = end(flushed)
 	rep.MidRecord = page > 0 && flushed%page == 0
 
 	rep.positionErr = errors.New("it is not a physical standby, so its log is unrelated to the master's")
@@ -56,7 +59,8 @@ func mariadb(v row, rep *Report) error {
 		return err
 	}
 
-	rep.lastApplied, rep.history = applied, slices.Concat(history, applied)
+	rep.lastApplied = applied
+	rep.history = slices.Concat(history, applied)
 	if len(applied) > 0 {
 		rep.Applied = applied.Position()
 	}
@@ -116,7 +120,8 @@ func (r *run) replicaStatus(ctx context.Context, rep *Report) error {
 		// A channel that has never connected has no position.
 		at, err := position.ParseBinlog(c["source_uuid"], c["relay_source_log_file"], c["exec_source_log_pos"])
 		if err == nil {
-			rep.Applied, rep.upstream = rep.Applied.Merge(at), append(rep.upstream, c["source_uuid"])
+			rep.Applied = rep.Applied.Merge(at)
+			rep.upstream = append(rep.upstream, c["source_uuid"])
 		}
 	}
 	return err

@@ -149,7 +149,8 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 		}
 	}
 
-	rep.Server, rep.ReadOnly = v["server"], v.flag("read_only") || v.flag("innodb_read_only")
+	rep.Server = v["server"]
+	rep.ReadOnly = v.flag("read_only") || v.flag("innodb_read_only")
 	switch {
 	case rep.positionErr != nil:
 	case v.flag("innodb_read_only"):
@@ -198,7 +199,9 @@ func (r *run) describe(ctx context.Context, server string) (product, error) {
 		for _, variable := range rows {
 			v[variable["variable_name"]] = variable["value"]
 		}
-		p.mariadb, p.galera, p.aurora = v["gtid_domain_id"] != "", v.flag("wsrep_on"), v["aurora_version"] != ""
+		p.mariadb = v["gtid_domain_id"] != ""
+		p.galera = v.flag("wsrep_on")
+		p.aurora = v["aurora_version"] != ""
 	}
 
 	r.last.Store(&p)

@@ -53,7 +53,8 @@ func (r *run) rows(ctx context.Context, query string) ([]row, error) {
 	rows, err := fetch(ctx, r.conn, query)
 	switch {
 	case ctx.Err() != nil: // drivers may close the connection even if the query succeeded
-		r.failure, err = ctx.Err(), ctx.Err()
+		r.failure = ctx.Err()
+		err = ctx.Err()
 	case err != nil && r.Unavailable(err):
 		r.failure = err
 	}

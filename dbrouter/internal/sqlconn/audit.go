@@ -68,7 +68,8 @@ func (c *Conn) auditRowsResult(ctx context.Context, err error) error {
 // auditStatement is called before query is executed. It records whether query may commit, and on
 // MySQL reads the session's counters before the first such statement.
 func (c *Conn) auditStatement(ctx context.Context, query string) {
-	a, d := c.audit(), c.pool.Dialect
+	a := c.audit()
+	d := c.pool.Dialect
 	switch {
 	case a == nil:
 	case a.deadlocked.Load() && !c.hasFact(query, statement.Cleanup):

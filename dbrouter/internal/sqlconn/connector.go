@@ -208,7 +208,8 @@ func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
 		c.watchdog.guard = guard
 	}
 
-	c.timeoutsApply, c.renewals = true, c.pool.renewals.Load()
+	c.timeoutsApply = true
+	c.renewals = c.pool.renewals.Load()
 	return ctx.Err()
 }
 

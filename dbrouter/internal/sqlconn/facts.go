@@ -20,7 +20,8 @@ func (last *lastFacts) of(d dialect.Dialect, query string) statement.Facts {
 		return statement.Scan(d, query)
 	}
 	if string(last.query) != query {
-		last.query, last.facts = append(last.query[:0], query...), statement.Scan(d, query)
+		last.query = append(last.query[:0], query...)
+		last.facts = statement.Scan(d, query)
 	}
 	return last.facts
 }

@@ -44,7 +44,8 @@ func (f *InFlight) Begin(ctx context.Context) *Call {
 	c := &Call{set: f}
 	c.Context, c.cancel = context.WithCancelCause(ctx)
 	f.mu.Lock()
-	c.index, f.calls = len(f.calls), append(f.calls, c)
+	c.index = len(f.calls)
+	f.calls = append(f.calls, c)
 	f.mu.Unlock()
 	return c
 }
@@ -61,7 +62,8 @@ func (f *InFlight) Track(ctx context.Context) *Call {
 func (f *InFlight) TrackRows(ctx context.Context) *Call {
 	c := f.Track(context.WithoutCancel(ctx))
 	forward := func() { c.cancel(context.Cause(ctx)) }
-	c.Context, c.detach = detached{c.Context, ctx}, context.AfterFunc(ctx, forward)
+	c.Context = detached{c.Context, ctx}
+	c.detach = context.AfterFunc(ctx, forward)
 	if ctx.Err() != nil {
 		forward()
 	}
@@ -128,8 +130,12 @@ func (c *Call) End() (aborted error) {
 	f := c.set
 	f.mu.Lock()
 	if last := len(f.calls) - 1; c.index >= 0 {
-		f.calls[c.index], f.calls[last].index = f.calls[last], c.index
-		f.calls[last], f.calls = nil, f.calls[:last]
+		// The last call takes the place of c. That may be c itself.
+		moved := f.calls[last]
+		moved.index = c.index
+		f.calls[c.index] = moved
+		f.calls[last] = nil
+		f.calls = f.calls[:last]
 		c.index = -1
 	}
 	aborted = c.aborted

@@ -390,7 +390,8 @@ func (r *asyncRows) receive(dest []driver.Value) error {
 	}
 
 	if len(r.aside) > 0 {
-		r.last, r.aside = r.aside[0], r.aside[1:]
+		r.last = r.aside[0]
+		r.aside = r.aside[1:]
 		copy(dest, r.last.row)
 		return r.last.err
 	}

@@ -134,7 +134,8 @@ func (c *Conn) callTimeout(ctx context.Context) time.Duration {
 // applyTimeout applies the timeout for query. It raises or restores the server's timeout as needed,
 // and returns the duration that the client must enforce, if that is positive.
 func (c *Conn) applyTimeout(ctx context.Context, query string) (time.Duration, error) {
-	t, d := &c.timeout, c.callTimeout(ctx)
+	t := &c.timeout
+	d := c.callTimeout(ctx)
 	want := t.normal
 	if t.normal > 0 && (d < 0 || d > t.normal) {
 		want = d

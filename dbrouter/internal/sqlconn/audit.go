@@ -74,8 +74,11 @@ func (c *Conn) auditStatement(ctx context.Context, query string) {
 	case a == nil:
 	case a.deadlocked.Load() && !c.hasFact(query, statement.Cleanup):
 		a.persisted.Store(true)
-	case !c.hasFact(query, statement.KeepsTx) && !a.suspect.Swap(true) && d == dialect.MySQL:
-		_ = c.call(ctx, false, func() { a.counters = committingCounters(ctx, c.base) })
+	case !c.hasFact(query, statement.KeepsTx):
+		wasSuspect := a.suspect.Swap(true)
+		if !wasSuspect && d == dialect.MySQL {
+			_ = c.call(ctx, false, func() { a.counters = committingCounters(ctx, c.base) })
+		}
 	}
 }
 

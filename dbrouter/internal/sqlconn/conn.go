@@ -325,7 +325,9 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 		}
 	}
 
-	if _, routed := ctx.(*Call); (c.tx == nil && stop == nil && (routed || !c.timeoutsApply)) || c.pool.InFlight == nil {
+	_, routed := ctx.(*Call)
+	needsCall := c.tx != nil || stop != nil || (!routed && c.timeoutsApply)
+	if !needsCall || c.pool.InFlight == nil {
 		return ctx, nil, nil
 	}
 
@@ -406,7 +408,9 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 	if c.sweepStmts(ctx) != nil || c.resetTimeout(ctx) != nil {
 		return driver.ErrBadConn
 	}
-	if (c.pool.AtMostOnce && stale && c.Ping(ctx) != nil) || c.dead() {
+
+	pingFailed := c.pool.AtMostOnce && stale && c.Ping(ctx) != nil
+	if pingFailed || c.dead() {
 		return driver.ErrBadConn
 	}
 	return nil

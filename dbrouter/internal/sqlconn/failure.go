@@ -37,8 +37,8 @@ func (c *Conn) mysqlFailure(ctx context.Context, query string, err error) error 
 	}
 	c.timeout.expiry.failed(err)
 
-	if c.tx == nil && c.pool.ChangesSession == nil && errors.Is(err, driver.ErrBadConn) &&
-		!c.hasFact(query, statement.Atomic) {
+	mayCommit := c.tx == nil && c.pool.ChangesSession == nil // A read-only session has ChangesSession.
+	if mayCommit && errors.Is(err, driver.ErrBadConn) && !c.hasFact(query, statement.Atomic) {
 		c.discard = true
 		return errLost
 	}
@@ -48,7 +48,10 @@ func (c *Conn) mysqlFailure(ctx context.Context, query string, err error) error 
 // errorAfterSend returns the error to report for a statement that may have reached the server. With
 // AtMostOnce it replaces driver.ErrBadConn, on which database/sql would repeat the statement.
 func (c *Conn) errorAfterSend(ctx context.Context, err error) error {
-	if !c.pool.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) || (!Lost(err) && !c.pool.Disconnected(err)) {
+	if !c.pool.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) {
+		return err
+	}
+	if !Lost(err) && !c.pool.Disconnected(err) {
 		return err
 	}
 

@@ -64,7 +64,11 @@ func (c *Conn) interrupted(ctx context.Context, query string, err error) error {
 	// A lost connection was only the driver's readTimeout if that time has passed and the server
 	// still has the session.
 	limit := c.pool.readTimeout
-	if limit <= 0 || time.Since(c.waitingSince) < limit || !Lost(err) || !c.kill(ctx, c.pool.AliveTimeout()) {
+	if limit <= 0 || time.Since(c.waitingSince) < limit || !Lost(err) {
+		return err
+	}
+	hadSession := c.kill(ctx, c.pool.AliveTimeout())
+	if !hadSession {
 		return err
 	}
 

@@ -45,10 +45,13 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 
 	if c.pool.Blocks && (sending.Done() != nil || c.pool.AtMostOnce) {
 		rows, err = c.readAhead(sending, st, query, args, commits, w)
-	} else if rows, err = c.send(sending, st, query, args); err == nil {
-		rows, err = c.guardRows(sending, query, rows, commits, w)
 	} else {
-		err = c.statementError(sending, query, err)
+		rows, err = c.send(sending, st, query, args)
+		if err == nil {
+			rows, err = c.guardRows(sending, query, rows, commits, w)
+		} else {
+			err = c.statementError(sending, query, err)
+		}
 	}
 
 	if err = c.auditResult(sending, err); err != nil {

@@ -58,7 +58,8 @@ func (c *Conn) initTimeout(ctx context.Context) (err error) {
 		return err
 	}
 
-	if t.variable == "" || c.pool.Timeout <= 0 || (t.normal > 0 && t.normal <= c.pool.Timeout) {
+	lowEnough := t.normal > 0 && t.normal <= c.pool.Timeout
+	if t.variable == "" || c.pool.Timeout <= 0 || lowEnough {
 		return nil
 	}
 
@@ -180,8 +181,13 @@ func (c *Conn) applyServerTimeout(ctx context.Context) error {
 	}
 
 	d, err := c.applyTimeout(ctx, "")
-	if err != nil || (TimeoutOf(ctx) <= 0 && (c.tx == nil || TimeoutOf(c.tx.ctx) <= 0)) || t.current == d {
+	if err != nil {
 		return err
+	}
+
+	hasOwnTimeout := TimeoutOf(ctx) > 0 || (c.tx != nil && TimeoutOf(c.tx.ctx) > 0)
+	if !hasOwnTimeout || t.current == d {
+		return nil
 	}
 
 	t.changed = true

@@ -183,14 +183,17 @@ func (t *guardedTx) end(verb string, fn func() error) error {
 	watching := t.conn.watch(t.endWait(verb))
 	defer t.conn.unwatch(watching)
 
+	// MySQL's driver cannot interrupt a commit or a rollback.
+	blocks := t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL
 	var err, unrestored error
-	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {
+	abandoned := t.conn.call(t.ctx, blocks, func() {
 		err = fn()
 		if t.restore != "" {
 			unrestored = execute(t.ctx, t.conn.base, t.restore)
 		}
-	}); e != nil {
-		return t.conn.explainSilence(e)
+	})
+	if abandoned != nil {
+		return t.conn.explainSilence(abandoned)
 	}
 
 	if unrestored != nil {

@@ -20,7 +20,10 @@ type WriteObserver interface {
 // commits reports whether the observer must be notified when a statement ends. It is called before
 // the statement is sent.
 func (c *Conn) commits(ctx context.Context, query string, exec bool) bool {
-	if c.pool.Writes == nil || !c.timeoutsApply || (!exec && !c.pool.Writes.MayWrite(ctx, query)) {
+	if c.pool.Writes == nil || !c.timeoutsApply {
+		return false
+	}
+	if !exec && !c.pool.Writes.MayWrite(ctx, query) {
 		return false
 	}
 	if c.tx == nil {

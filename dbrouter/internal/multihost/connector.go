@@ -64,7 +64,12 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		select {
 		case r := <-results:
 			delete(pending, r.dsn)
-			if r.err == nil || (len(pending) == 0 && (dialed[""] || !wrongPassword(r.err))) {
+			if r.err == nil {
+				return r.conn, nil
+			}
+
+			wholeListMayWork := !dialed[""] && wrongPassword(r.err)
+			if len(pending) == 0 && !wholeListMayWork {
 				return r.conn, r.err
 			}
 			refusal = r.err

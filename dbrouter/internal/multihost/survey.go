@@ -97,7 +97,8 @@ func (s *Survey) start(all bool) {
 
 	for i := range s.hosts {
 		h := &s.hosts[i]
-		if (!all && !h.silent) || h.dialing || time.Since(h.began) < surveyInterval {
+		wanted := all || h.silent
+		if !wanted || h.dialing || time.Since(h.began) < surveyInterval {
 			continue
 		}
 
@@ -131,10 +132,11 @@ func (s *Survey) dial(i int, silence time.Duration) {
 	inTime := late.Stop()
 	took := time.Since(began)
 	_, unreachable := errors.AsType[*net.OpError](err)
+	failedSlowly := !inTime || (unreachable && took > slowDial)
 
 	s.mu.Lock()
 	h.dialing = false
-	s.markLocked(h, err != nil && (!inTime || (unreachable && took > slowDial)))
+	s.markLocked(h, err != nil && failedSlowly)
 	if err == nil {
 		h.login = took
 	}

@@ -46,7 +46,9 @@ func Parse(b []byte, f Format, wal bool) (p Position, ok bool) {
 		if !read(&i.stream) || !read(&i.last) || (f == Full && !read(&i.first)) {
 			return nil, false
 		}
-		if i.first == 0 || i.last < i.first-1 || (wal && len(p) > 0) {
+
+		secondLSN := wal && len(p) > 0
+		if i.first == 0 || i.last < i.first-1 || secondLSN {
 			return nil, false
 		}
 

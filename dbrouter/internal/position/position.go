@@ -22,6 +22,11 @@ type interval struct {
 	wal, tagged bool
 }
 
+// endsBefore reports whether i is in an earlier stream than other, or ends earlier in the same one.
+func (i interval) endsBefore(other interval) bool {
+	return i.stream < other.stream || (i.stream == other.stream && i.last < other.last)
+}
+
 // WAL returns a position in PostgreSQL's write-ahead log.
 func WAL(timeline, lsn uint64) Position {
 	return Position{{stream: timeline, first: 1, last: lsn, wal: true}}
@@ -57,7 +62,7 @@ func (p Position) Covers(q Position) bool {
 
 	// Both lists are sorted, so one pass finds the only interval of p that can contain each of q.
 	for _, want := range q {
-		for len(p) > 0 && (p[0].stream < want.stream || (p[0].stream == want.stream && p[0].last < want.last)) {
+		for len(p) > 0 && p[0].endsBefore(want) {
 			p = p[1:]
 		}
 		if len(p) == 0 || p[0].stream != want.stream || p[0].first > want.first {
@@ -104,10 +109,11 @@ func (p Position) Behind(q Position) int64 {
 // does not reach until something else is written.
 func RecordEnd(lsn, pageSize, segmentSize uint64) uint64 {
 	const pageHeader, segmentHeader = 24, 40
+	insideSegmentHeader := segmentSize > 0 && lsn%segmentSize == pageHeader
 	switch {
 	case segmentSize > 0 && lsn%segmentSize == segmentHeader:
 		return lsn - segmentHeader
-	case pageSize > 0 && lsn%pageSize == pageHeader && (segmentSize == 0 || lsn%segmentSize != pageHeader):
+	case pageSize > 0 && lsn%pageSize == pageHeader && !insideSegmentHeader:
 		return lsn - pageHeader
 	}
 	return lsn

@@ -127,8 +127,8 @@ func (c Call) isSession(s row) bool { return s.number("id") == c.Session }
 // call's own count too, because a proxy may share them without the router's knowledge.
 func (c Call) candidates(d dialect.Dialect, sessions []row) (found []row) {
 	// MySQL lists the text and the age of the statement that a script or a routine has reached.
-	unrecognizable := d == dialect.MySQL && c.Session == 0 && c.Query != "" && !c.endsTx() &&
-		statement.TimingOf(d, c.Query) != statement.Timed
+	onlyTextKnown := c.Session == 0 && c.Query != "" && !c.endsTx()
+	unrecognizable := d == dialect.MySQL && onlyTextKnown && statement.TimingOf(d, c.Query) != statement.Timed
 
 	for _, s := range sessions {
 		matches := unrecognizable || c.isSession(s) || c.resembles(s)

@@ -137,7 +137,8 @@ func (r *run) inspect(ctx context.Context, rep *Report) (err error) {
 	}
 
 	// A position query that fails may belong to another product, so look at that again too.
-	if known == nil || known.server != v["server"] || (rep.positionErr != nil && !known.aurora) {
+	newServer := known == nil || known.server != v["server"]
+	if newServer || (rep.positionErr != nil && !known.aurora) {
 		if rep.product, err = r.describe(ctx, v["server"]); err != nil {
 			rep.positionErr = err
 		} else if known == nil || *known != rep.product {

@@ -57,7 +57,8 @@ func Locks(d dialect.Dialect, query string) bool {
 // interrupted. A write that does not wait in a function succeeds only if it is complete.
 func EndsSilently(query string) bool {
 	return anyWindow(dialect.MySQL, query, 0, func(w window) bool {
-		return (w.first && !completeVerbs[w.token]) || (w.next == "(" && mysqlWaits[strings.TrimPrefix(w.token, `"`)])
+		mayBeIncomplete := w.first && !completeVerbs[w.token]
+		return mayBeIncomplete || (w.next == "(" && mysqlWaits[strings.TrimPrefix(w.token, `"`)])
 	})
 }
 
@@ -94,7 +95,8 @@ func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bo
 				rest = strings.TrimLeft(rest[strings.IndexByte(rest, '!')+1:], "0123456789")
 			case sqltoken.Word, sqltoken.Symbol:
 				word := strings.ToLower(text)
-				dynamic = word != ";" && (dynamic || dynamicWords[word] || (word == "do" && d == dialect.Postgres))
+				runsStrings := dynamicWords[word] || (word == "do" && d == dialect.Postgres)
+				dynamic = word != ";" && (dynamic || runsStrings)
 				if shift(word) {
 					return true
 				}
@@ -103,7 +105,10 @@ func anyWindow(d dialect.Dialect, query string, depth int, match func(window) bo
 				if text[0] == '"' || text[0] == '`' {
 					token = `"` + strings.ToLower(text[1:n-1])
 				}
-				if shift(token) || (dynamic && depth < maxDepth && anyWindow(d, unquote(text), depth+1, match)) {
+				if shift(token) {
+					return true
+				}
+				if dynamic && depth < maxDepth && anyWindow(d, unquote(text), depth+1, match) {
 					return true
 				}
 			}

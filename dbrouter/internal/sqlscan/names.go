@@ -26,8 +26,11 @@ var effects = strings.Fields(`
 
 // hasEffect reports whether the name of a function suggests that it must run on the master.
 func hasEffect(function string) bool {
-	return function == "ts_stat" || function == "ts_rewrite" || (!builtin[function] &&
-		slices.ContainsFunc(effects, func(part string) bool { return strings.Contains(function, part) }))
+	if function == "ts_stat" || function == "ts_rewrite" {
+		return true
+	}
+	return !builtin[function] &&
+		slices.ContainsFunc(effects, func(part string) bool { return strings.Contains(function, part) })
 }
 
 var schemaNames = set(`

@@ -221,7 +221,8 @@ func startsName(c byte) bool { return ('a' <= c && c <= 'z') || c == '_' || c >=
 func startsWrite(a, b, c string) bool {
 	switch a {
 	case "for":
-		return b == "update" || b == "share" || (b == "no" && c == "key") || (b == "key" && c == "share")
+		keyLock := (b == "no" && c == "key") || (b == "key" && c == "share")
+		return b == "update" || b == "share" || keyLock
 	case "lock":
 		return b == "in" && c == "share"
 	case "next", "previous":

@@ -68,8 +68,10 @@ func (op *operation) traced(t *topology) (args []any) {
 
 // mayWrite reports whether op can write on the held connection.
 func (c *handleConn) mayWrite(op *operation) bool {
-	return op.executes() && !op.onlyReads() && c.source.role == roleMaster &&
-		(c.tx == nil || !c.tx.readOnly)
+	if !op.executes() || op.onlyReads() || c.source.role != roleMaster {
+		return false
+	}
+	return c.tx == nil || !c.tx.readOnly
 }
 
 // pinned reports whether calls must use the held connection.

@@ -72,6 +72,12 @@ func classify(cfg *Config, d dialect.Dialect, err error) Fault {
 	return builtinFault(d, err)
 }
 
+// programClassifies reports whether Config.Classify gives err a fault, which the router's own
+// refinements must not override.
+func (t *topology) programClassifies(err error) bool {
+	return t.cfg.Classify != nil && t.cfg.Classify(err) != FaultNone
+}
+
 // builtinFault classifies a driver's error without Config.Classify.
 func builtinFault(d dialect.Dialect, err error) Fault {
 	if d.Responded(err) {

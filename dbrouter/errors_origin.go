@@ -18,7 +18,7 @@ import (
 // passes on does not mean that it has been demoted.
 func (t *topology) masterFault(err error) Fault {
 	f := t.classify(err)
-	if f == FaultReadOnly && dialect.Raised(err) && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
+	if f == FaultReadOnly && dialect.Raised(err) && !t.programClassifies(err) {
 		return FaultNone
 	}
 	return f
@@ -103,7 +103,10 @@ func (x *txFailures) cause(result error) error {
 	// cannot find its own database busy. It can still find a table locked.
 	const sqliteLocked = 6
 	code, _ := x.t.dialect.Code(result)
-	if x.t.dialect.Busy(result) && (code&0xff == sqliteLocked || x.readOnly || !locksAtBegin(x.t.master.dsn)) {
+	if !x.t.dialect.Busy(result) {
+		return nil
+	}
+	if code&0xff == sqliteLocked || x.readOnly || !locksAtBegin(x.t.master.dsn) {
 		return result
 	}
 	return nil

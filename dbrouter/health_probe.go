@@ -139,7 +139,8 @@ func (r *Router) recordProbe(ctx context.Context, t *topology, s *source, rep pr
 		v = r.verifyPosition(ctx, t, s, rep)
 	}
 
-	switch replaced := s.servers.probed(rep.Server); {
+	replaced := s.servers.probed(rep.Server)
+	switch {
 	case s.role == roleMaster && ((replaced && s.promotedSinceOpen(rep.Written)) || s.hasLeftSilentServer(rep.Server)):
 		// Discovery replaces the whole pool and changes the generation in one step. Dropping idle
 		// connections would move some writes first, while busy connections stay on the old master.

@@ -141,7 +141,8 @@ func (c *masterCall) startAttempt(ctx context.Context) context.Context {
 // endAttempt ends the attempt's context, unless its rows or transaction do that later. If the
 // router canceled the attempt, it returns the cause.
 func (c *masterCall) endAttempt(err error) (aborted error) {
-	if c.call != nil && (err != nil || c.result == resultNone || c.result == resultConn) {
+	resultEndsIt := err == nil && c.result != resultNone && c.result != resultConn
+	if c.call != nil && !resultEndsIt {
 		aborted = c.call.End()
 	}
 	c.call = nil
@@ -246,7 +247,10 @@ const masterRetryInterval = 5 * time.Millisecond
 // whether that happened within MasterWait.
 func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	r := c.m.r
-	if c.t.cfg.MasterWait <= 0 || c.t.dialect == dialect.SQLite || (!c.waitDeadline.IsZero() && time.Now().After(c.waitDeadline)) {
+	if c.t.cfg.MasterWait <= 0 || c.t.dialect == dialect.SQLite {
+		return false
+	}
+	if !c.waitDeadline.IsZero() && time.Now().After(c.waitDeadline) {
 		return false
 	}
 
@@ -284,8 +288,10 @@ func (c *masterCall) awaitMaster(ctx context.Context) bool {
 // hadNoEffect reports whether a call that ended with err has certainly neither written nor read
 // anything. Earlier attempts need no check, because only such attempts are repeated.
 func (c *masterCall) hadNoEffect(ctx context.Context, err error) bool {
-	return err != nil && (c.result == resultTx || c.result == resultConn ||
-		c.m.r.failedWithoutEffect(ctx, c.t, c.query, err))
+	if err == nil {
+		return false
+	}
+	return c.result == resultTx || c.result == resultConn || c.m.r.failedWithoutEffect(ctx, c.t, c.query, err)
 }
 
 // failedWithoutEffect reports whether a statement that failed on the master was never run, or only
@@ -449,8 +455,7 @@ func (m *Master) QueryRowContext(ctx context.Context, query string, args ...any)
 		}
 		return row.Err()
 	})
-
-	if err != nil && (row == nil || row.Err() == nil || sqlconn.DriverText(row.Err()) == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
+	if err != nil && (row == nil || replacesRowError(err, row.Err())) {
 		row = m.r.top.Load().master.db.QueryRowContext(failedContext{ctx, err}, query, args...)
 	}
 	return row
@@ -465,11 +470,16 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 		}
 		return row.Err()
 	})
-
-	if err != nil && (row == nil || row.Err() == nil || sqlconn.DriverText(row.Err()) == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
+	if err != nil && (row == nil || replacesRowError(err, row.Err())) {
 		row = m.r.top.Load().master.db.QueryRowxContext(failedContext{ctx, err}, query, args...)
 	}
 	return row
+}
+
+// replacesRowError reports whether the caller must get a call's final error, err, instead of the
+// error in the row of its last attempt.
+func replacesRowError(err, rowErr error) bool {
+	return rowErr == nil || sqlconn.DriverText(rowErr) == poolClosedText || errors.Is(err, ErrUnknownOutcome)
 }
 
 // BeginTx begins a transaction. Reconfigure and Recycle do not interrupt it. If the master refuses
@@ -509,7 +519,9 @@ func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, trackOpen bo
 	err = m.start(ctx, resultTx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *tracker) error {
 		var err error
 		txCtx = ctx
-		if res, err = db.BeginTxx(ctx, opts); err == nil && tr != nil && trackOpen && (opts == nil || !opts.ReadOnly) {
+		res, err = db.BeginTxx(ctx, opts)
+		mayWrite := opts == nil || !opts.ReadOnly
+		if err == nil && tr != nil && trackOpen && mayWrite {
 			trackOpenResult(tr, res.Tx)
 		}
 		return err

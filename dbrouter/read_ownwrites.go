@@ -294,8 +294,14 @@ func (c *readCall) drainedReplica(ctx context.Context, count uint64) *source {
 		}
 
 		for _, p := range probes {
+			v, err := p.wait(ctx)
+			if err != nil {
+				continue
+			}
+
 			// A log that ends with a page usually ends inside a record, which cannot be applied.
-			if v, err := p.wait(ctx); err == nil && !(v.maxPos.IsWAL() && v.maxPos.LSN()%walPageSize == 0) {
+			endsWithPage := v.maxPos.IsWAL() && v.maxPos.LSN()%walPageSize == 0
+			if !endsWithPage {
 				received.at = received.at.Merge(v.maxPos)
 			}
 		}

@@ -35,6 +35,10 @@ const (
 	// server's identity (8 bytes) and the position that it must have, in the Full format.
 	kindReplica = 4
 
+	headerSize = 9 // the kind, the expiry and the identity of the cluster
+	// positionOffset is where the position starts in a piece of kindFull or kindReplica.
+	positionOffset = headerSize + 8
+
 	signatureSize = 16
 	maxPayload    = 2048 // browsers drop cookies larger than 4 KiB
 )
@@ -64,7 +68,7 @@ func verify(key []byte, piece string) (b []byte, ok bool) {
 	if len(key) > 0 {
 		n = signatureSize
 	}
-	if err != nil || len(b) < 9+n {
+	if err != nil || len(b) < headerSize+n {
 		return nil, false
 	}
 
@@ -121,7 +125,7 @@ func (tr *tracker) applyPiece(t *topology, b, next []byte) bool {
 			return false
 		}
 
-		p, ok := position.Parse(b[9:], position.Compact, t.dialect == dialect.Postgres)
+		p, ok := position.Parse(b[headerSize:], position.Compact, t.dialect == dialect.Postgres)
 		if !ok || len(p) == 0 {
 			return false
 		}
@@ -135,11 +139,11 @@ func (tr *tracker) applyPiece(t *topology, b, next []byte) bool {
 			tr.masterCalls.Add(1)
 		}
 	case kindFull:
-		if len(b) < 17 || time.Now().After(expiry) {
+		if len(b) < positionOffset || time.Now().After(expiry) {
 			return false
 		}
 
-		p, ok := position.Parse(b[17:], position.Full, t.dialect == dialect.Postgres)
+		p, ok := position.Parse(b[positionOffset:], position.Full, t.dialect == dialect.Postgres)
 		if !ok {
 			return false
 		}
@@ -147,7 +151,7 @@ func (tr *tracker) applyPiece(t *topology, b, next []byte) bool {
 		if !tr.stayOnReplica(t, p, next) {
 			tr.require(p)
 		}
-		storeMax(&tr.lastWrite, int64(binary.BigEndian.Uint64(b[9:])))
+		storeMax(&tr.lastWrite, int64(binary.BigEndian.Uint64(b[headerSize:])))
 		if len(p) == 0 {
 			tr.masterCalls.Add(1)
 		}
@@ -165,22 +169,26 @@ func (tr *tracker) applyPiece(t *topology, b, next []byte) bool {
 // stays on its server instead of requiring bound. A session stays only while the server lacks
 // bound, so that clients spread over the replicas when there is no lag. bound is nil if unknown.
 func (tr *tracker) stayOnReplica(t *topology, bound position.Position, b []byte) bool {
-	if len(b) < 17 || b[0] != kindReplica {
+	if len(b) < positionOffset || b[0] != kindReplica {
 		return false
 	}
-	own, ok := position.Parse(b[17:], position.Full, t.dialect == dialect.Postgres)
+	own, ok := position.Parse(b[positionOffset:], position.Full, t.dialect == dialect.Postgres)
 	if !ok {
 		return false
 	}
 
 	for _, s := range slices.Concat(t.healthyReplicas, t.healthySearch) {
 		v := s.lastProbe.Load()
-		if v.minPos == nil || v.Server == "" || hashOf(v.Server) != binary.BigEndian.Uint64(b[9:]) {
+		if v.minPos == nil || v.Server == "" || hashOf(v.Server) != binary.BigEndian.Uint64(b[headerSize:]) {
 			continue
 		}
 
-		if (bound != nil && v.minPos.Covers(bound)) || s.servers.several() ||
-			(!tr.replica.CompareAndSwap(nil, s) && tr.replica.Load() != s) {
+		caughtUp := bound != nil && v.minPos.Covers(bound)
+		if caughtUp || s.servers.several() {
+			return false
+		}
+		staysElsewhere := !tr.replica.CompareAndSwap(nil, s) && tr.replica.Load() != s
+		if staysElsewhere {
 			return false
 		}
 

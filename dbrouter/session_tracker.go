@@ -336,7 +336,11 @@ func (tr *tracker) probeReplica(ctx context.Context, last *source) *probeResult 
 	}
 
 	v, err := tr.r.freshProbe(last).wait(ctx)
-	if on := tr.lastServer.Load(); err != nil || v.minPos == nil || (on != nil && on.server != v.Server) {
+	readOn := tr.lastServer.Load()
+	if err != nil || v.minPos == nil {
+		return nil
+	}
+	if readOn != nil && readOn.server != v.Server {
 		return nil
 	}
 	return v

@@ -81,7 +81,8 @@ func (ss *serverSet) probed(server string) (replaced bool) {
 func (ss *serverSet) leadsElsewhere(server string) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	return server != "" && !ss.balanced() && (len(ss.conns) > 1 || (len(ss.conns) == 1 && ss.conns[server] == 0))
+	reachesAnother := len(ss.conns) > 1 || (len(ss.conns) == 1 && ss.conns[server] == 0)
+	return server != "" && !ss.balanced() && reachesAnother
 }
 
 // count changes the number of open connections to a server.
@@ -99,7 +100,8 @@ func (ss *serverSet) count(server string, delta int) {
 }
 
 func (ss *serverSet) updateLocked() {
-	ss.split.Store(len(ss.conns) > 1 || (len(ss.conns) == 1 && ss.monitored != "" && ss.conns[ss.monitored] == 0))
+	missesMonitored := len(ss.conns) == 1 && ss.monitored != "" && ss.conns[ss.monitored] == 0
+	ss.split.Store(len(ss.conns) > 1 || missesMonitored)
 }
 
 // errBehind moves a read to another source before it is sent. Callers never see it.
@@ -151,7 +153,8 @@ func (g *connGuard) Admit(ctx context.Context) error {
 
 	rt := routeOf(ctx)
 	r := g.s.router.Load()
-	if r == nil || (g.need.asOf == 0 && (rt == nil || (rt.session == nil && rt.stale == 0))) {
+	routeRequiresData := rt != nil && (rt.session != nil || rt.stale != 0)
+	if r == nil || (g.need.asOf == 0 && !routeRequiresData) {
 		return nil
 	}
 

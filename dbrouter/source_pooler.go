@@ -24,9 +24,9 @@ var poolerFull = regexp.MustCompile(`no more connections allowed|client connecti
 // the master that stays a connection failure, after which a write waits and tries again.
 func (t *topology) classifyOn(s *source, err error) Fault {
 	fault := t.classify(err)
-	full := fault == FaultConnection && s.isReplica() && loginFailed(err) &&
-		dialect.State(err) == "08P01" && poolerFull.MatchString(sqlconn.DriverText(err))
-	if full && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
+	replicaRefusedLogin := fault == FaultConnection && s.isReplica() && loginFailed(err)
+	full := replicaRefusedLogin && dialect.State(err) == "08P01" && poolerFull.MatchString(sqlconn.DriverText(err))
+	if full && !t.programClassifies(err) {
 		return FaultBusy
 	}
 	return fault

@@ -51,12 +51,8 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 			err = t.dial(ctx, n, timeout)
 		}
 
-		// A retry does not help with a wrong password, database or data source.
-		transient := func(err error) bool {
-			return t.classify(err) != FaultNone || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errNoMaster)
-		}
-
-		if err != nil && masterOptional && t.dialect != dialect.SQLite && transient(err) && ctx.Err() == nil {
+		mayOpenWithoutMaster := masterOptional && t.dialect != dialect.SQLite
+		if err != nil && mayOpenWithoutMaster && t.transient(err) && ctx.Err() == nil {
 			t.discard(nil)
 			return openReplicas(ctx, cfg, l, err)
 		}
@@ -74,7 +70,7 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 		}
 
 		t.discard(nil)
-		permanent := !transient(err)
+		permanent := !t.transient(err)
 		if !permanent {
 			_ = backoff.Sleep(ctx, backoff.Delay(tries, 100*time.Millisecond, time.Second))
 		}
@@ -87,6 +83,12 @@ func openTopology(ctx context.Context, cfg *Config, n int, masterOptional bool) 
 			}
 		}
 	}
+}
+
+// transient reports whether another attempt to open the topology may succeed after err. A retry does
+// not help with a wrong password, database or data source.
+func (t *topology) transient(err error) bool {
+	return t.classify(err) != FaultNone || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errNoMaster)
 }
 
 // openReplicas returns a topology for l whose master is out of rotation because of why, and

@@ -127,8 +127,12 @@ func (r *Router) abandon(old *topology, otherDataSource bool) {
 	for misses := 0; ; {
 		next := time.After(reprobeTimeout)
 		rep, err := s.probe(r.ctx)
-		down := (err == nil && s.hasLeftSilentServer(rep.Server)) ||
-			(err != nil && otherDataSource && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection))
+		down := false
+		if err == nil {
+			down = s.hasLeftSilentServer(rep.Server)
+		} else if otherDataSource {
+			down = errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection
+		}
 
 		// Closed pools mean that drain has finished.
 		if r.ctx.Err() != nil || (err != nil && err.Error() == poolClosedText) {

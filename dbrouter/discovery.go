@@ -129,6 +129,37 @@ type candidate struct {
 	candidacy
 }
 
+// newCandidate returns a candidate with a new pool for dsn, or nil. replica is the source that has
+// this data source, or nil for the master's.
+func newCandidate(t *topology, dsn string, replica *source) *candidate {
+	pool, err := newSource(t.cfg, t.dialect, roleMaster, "DataSource", dsn)
+	if err != nil {
+		return nil // unlikely, since the data source was opened before
+	}
+	pool.gate = cmp.Or(replica, t.master).gate
+	return &candidate{pool: pool, replica: replica}
+}
+
+// replicaCandidates returns a candidate for each data source of the replicas. Without FollowMaster
+// there are none.
+func replicaCandidates(t *topology) (others []*candidate) {
+	if !t.cfg.FollowMaster {
+		return nil
+	}
+
+	var dsns []string
+	for _, s := range t.sources()[1:] {
+		if slices.Contains(dsns, s.dsn) {
+			continue
+		}
+		if cand := newCandidate(t, s.dsn, s); cand != nil {
+			others = append(others, cand)
+			dsns = append(dsns, s.dsn)
+		}
+	}
+	return others
+}
+
 // probe probes the candidate through its pool, so that the pool has a connection if it is adopted.
 func (cand *candidate) probe(ctx context.Context, t *topology) (candidacy, error) {
 	if cand.redial {
@@ -207,34 +238,13 @@ func (r *Router) discoverMaster(d *discovery) {
 	current := &candidate{pool: t.master}
 	var adopted *source // the pool that became the master's, and must stay open
 
-	newCandidate := func(dsn string, replica *source) *candidate {
-		pool, err := newSource(t.cfg, t.dialect, roleMaster, "DataSource", dsn)
-		if err != nil {
-			return nil // unlikely, since the data source was opened before
-		}
-		pool.gate = cmp.Or(replica, t.master).gate
-		return &candidate{pool: pool, replica: replica}
-	}
-
-	redialed := newCandidate(t.layout.master, nil)
+	redialed := newCandidate(t, t.layout.master, nil)
 	if redialed == nil {
 		return
 	}
 	redialed.redial = true
 
-	var others []*candidate
-	if t.cfg.FollowMaster {
-		var dsns []string
-		for _, s := range t.sources()[1:] {
-			if slices.Contains(dsns, s.dsn) {
-				continue
-			}
-			if cand := newCandidate(s.dsn, s); cand != nil {
-				others = append(others, cand)
-				dsns = append(dsns, s.dsn)
-			}
-		}
-	}
+	others := replicaCandidates(t)
 
 	pools := []*source{redialed.pool}
 	for _, cand := range others {
@@ -320,7 +330,8 @@ func (r *Router) discoverMaster(d *discovery) {
 			s.candidate.record(s.candidacy, s.err)
 			// The pooler has no server, which also settles the earlier probe that is stuck in its
 			// queue.
-			if s.candidate.pool == redialed.pool && dialect.PoolerLostServer(s.err) && current.probing && !current.probeStart.After(s.candidate.probeStart) {
+			poolerLostMaster := s.candidate.pool == redialed.pool && dialect.PoolerLostServer(s.err)
+			if poolerLostMaster && current.probing && !current.probeStart.After(s.candidate.probeStart) {
 				current.probed = true
 				current.writable = false
 			}

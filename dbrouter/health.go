@@ -88,41 +88,17 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	interval := t.cfg.MonitorInterval
 	next := interval - interval/8 + rand.N(interval/4+1)
 
-	timeout := probeTimeout
-	switch s.timeoutCount() {
-	case 0:
-	case 1:
-		timeout = reprobeTimeout
-	default: // No call waits for this probe, and it may need a new connection on a busy machine.
-		timeout = 2 * probeTimeout
-	}
-
-	login := s.loginTimeout(timeout)
-	if (s.timeoutCount()-s.maxTimeouts())%4 == 1 {
-		login = sqlconn.DialTimeout // logins may have become slow
-	}
-
+	login, timeout := s.monitorTimeouts()
 	rep, err := s.probeOn(ctx, s.probePool, login, timeout)
 	if ctx.Err() != nil {
 		return next
 	}
 
-	timedOut := errors.Is(err, context.DeadlineExceeded)
-	switch {
-	case err == nil:
-	case timedOut && s.countTimeout() < s.maxTimeouts():
-		return 0 // probe again at once, since this process may have been starved
-	case timedOut || t.classifyOn(s, err) == FaultConnection:
-		r.markDown(t, s, err, true)
-		return next
-	case t.classifyOn(s, err) == FaultBusy, t.classify(err) == FaultRetry:
-		s.noteError(err) // the server is busy but alive
-		if loginFailed(err) {
-			s.noteLoginError(err)
+	if err != nil {
+		again := r.recordFailedProbe(t, s, err)
+		if again {
+			return 0
 		}
-		return next
-	default: // the server responds, so calls in flight can finish
-		r.markDown(t, s, err, false)
 		return next
 	}
 
@@ -157,6 +133,48 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 		r.publishHealth(s) // another replica may now have the least lag
 	}
 	return next
+}
+
+// monitorTimeouts returns the timeouts for the login and for each query of the monitor's next probe.
+func (s *source) monitorTimeouts() (login, query time.Duration) {
+	query = probeTimeout
+	switch s.timeoutCount() {
+	case 0:
+	case 1:
+		query = reprobeTimeout
+	default: // No call waits for this probe, and it may need a new connection on a busy machine.
+		query = 2 * probeTimeout
+	}
+
+	// Logins may have become slow, so every fourth probe of a hung source waits longer for one.
+	login = s.loginTimeout(query)
+	if (s.timeoutCount()-s.maxTimeouts())%4 == 1 {
+		login = sqlconn.DialTimeout
+	}
+	return login, query
+}
+
+// recordFailedProbe updates the health of s after the monitor's probe has failed with err. It reports
+// whether to probe again at once.
+func (r *Router) recordFailedProbe(t *topology, s *source, err error) (again bool) {
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		timeouts := s.countTimeout()
+		if timeouts < s.maxTimeouts() {
+			return true // this process may have been starved
+		}
+		r.markDown(t, s, err, true)
+	case t.classifyOn(s, err) == FaultConnection:
+		r.markDown(t, s, err, true)
+	case t.classifyOn(s, err) == FaultBusy, t.classify(err) == FaultRetry:
+		s.noteError(err) // the server is busy but alive
+		if loginFailed(err) {
+			s.noteLoginError(err)
+		}
+	default: // the server responds, so calls in flight can finish
+		r.markDown(t, s, err, false)
+	}
+	return false
 }
 
 // countTimeout records a probe that timed out, and returns the number of those in a row.

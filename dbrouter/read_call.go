@@ -278,6 +278,13 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		return false
 	}
 
+	return c.move(ctx, fault, free, *err)
+}
+
+// move puts another source in c.s after an attempt has failed with err, and reports whether it has
+// found one that it may use. Unless free is set, that takes a token of the retry budget.
+func (c *readCall) move(ctx context.Context, fault Fault, free bool, err error) bool {
+	r := c.rd.r
 	t := r.top.Load()
 	other := c.alternative(ctx, t)
 	moves := other != nil
@@ -286,9 +293,9 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		moves = r.budget.take(reads, 2*t.cfg.MaxOpenConns)
 	}
 	if !moves {
-		unavailable := c.hung || fault == FaultConnection || errors.Is(*err, errBehind)
+		unavailable := c.hung || fault == FaultConnection || errors.Is(err, errBehind)
 		if c.rd.noMaster && unavailable {
-			c.refusal = fmt.Errorf("%w: %w", ErrNoReplica, *err)
+			c.refusal = fmt.Errorf("%w: %w", ErrNoReplica, err)
 		}
 		return false
 	}

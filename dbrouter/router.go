@@ -105,27 +105,7 @@ func (r *Router) install(t *topology) {
 			return
 		}
 
-		t.generation = old.generation + 1
-		for _, s := range old.sources() {
-			if !contains(t.sources(), s) {
-				// This precedes closing the pool, so a call that finds it closed retries on the new
-				// one.
-				s.retired.Store(true)
-				gone = append(gone, s)
-			}
-		}
-
-		for _, s := range t.sources() {
-			for _, o := range old.sources() {
-				if s != o && s.role == o.role && s.dsn == o.dsn {
-					s.counts = o.counts
-				}
-			}
-		}
-
-		if t.cfg.FenceOldMaster > 0 && t.movesMaster(old) {
-			t.fenced = make(chan struct{})
-		}
+		gone = t.succeed(old)
 	}
 
 	if old == nil || !slices.Equal(old.cfg.ReplicaFunctions, t.cfg.ReplicaFunctions) {
@@ -138,13 +118,7 @@ func (r *Router) install(t *topology) {
 	}
 
 	if t.dialect != dialect.SQLite { // a file needs no monitoring
-		for _, s := range t.sources() {
-			if s.stop == nil {
-				var ctx context.Context
-				ctx, s.stop = context.WithCancel(connbudget.Housekeeping(r.ctx))
-				r.wg.Go(func() { r.monitor(ctx, s) })
-			}
-		}
+		r.startMonitorsLocked(t)
 	}
 	r.mu.Unlock()
 
@@ -155,6 +129,45 @@ func (r *Router) install(t *topology) {
 		r.drain(s)
 		if s.role == roleMaster && t.dialect != dialect.SQLite {
 			r.spawn(func() { r.abandon(old, t.layout.master != old.layout.master) })
+		}
+	}
+}
+
+// succeed makes t, which is not published yet, the generation after old. It retires and returns the
+// sources of old that t does not have. The caller holds Router.mu.
+func (t *topology) succeed(old *topology) (gone []*source) {
+	t.generation = old.generation + 1
+
+	for _, s := range old.sources() {
+		if !contains(t.sources(), s) {
+			// This precedes closing the pool, so a call that finds it closed retries on the new one.
+			s.retired.Store(true)
+			gone = append(gone, s)
+		}
+	}
+
+	// The counters of a data source outlive the replacement of its pools.
+	for _, s := range t.sources() {
+		for _, o := range old.sources() {
+			if s != o && s.role == o.role && s.dsn == o.dsn {
+				s.counts = o.counts
+			}
+		}
+	}
+
+	if t.cfg.FenceOldMaster > 0 && t.movesMaster(old) {
+		t.fenced = make(chan struct{})
+	}
+	return gone
+}
+
+// startMonitorsLocked starts a monitor for each source of t that has none.
+func (r *Router) startMonitorsLocked(t *topology) {
+	for _, s := range t.sources() {
+		if s.stop == nil {
+			var ctx context.Context
+			ctx, s.stop = context.WithCancel(connbudget.Housekeeping(r.ctx))
+			r.wg.Go(func() { r.monitor(ctx, s) })
 		}
 	}
 }

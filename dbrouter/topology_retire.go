@@ -35,41 +35,46 @@ func (r *Router) drain(s *source) {
 	r.draining[s] = struct{}{}
 	r.drainMu.Unlock()
 
-	if !r.spawn(func() {
-		tick := time.NewTicker(10 * time.Millisecond)
-		defer tick.Stop()
-		end := time.NewTimer(timeout)
-		defer end.Stop()
-		open := true
-		for s.db.Stats().InUse > 0 && open {
-			select {
-			case <-tick.C:
-			case <-end.C:
-				open = false
-			case <-r.ctx.Done():
-				open = false
-			}
-		}
-
-		_ = s.close()
-
-		// A connection that is still in use is closed when it is released. Stats counts it until
-		// then.
-		tick.Reset(time.Second)
-		for s.db.Stats().InUse > 0 {
-			select {
-			case <-tick.C:
-			case <-r.ctx.Done():
-				return
-			}
-		}
-
-		r.drainMu.Lock()
-		delete(r.draining, s)
-		r.drainMu.Unlock()
-	}) {
+	started := r.spawn(func() { r.closeWhenIdle(s, timeout) })
+	if !started {
 		_ = s.close()
 	}
+}
+
+// closeWhenIdle closes the pools of s once no connection is in use or the timeout has passed.
+func (r *Router) closeWhenIdle(s *source, timeout time.Duration) {
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	end := time.NewTimer(timeout)
+	defer end.Stop()
+
+	open := true
+	for s.db.Stats().InUse > 0 && open {
+		select {
+		case <-tick.C:
+		case <-end.C:
+			open = false
+		case <-r.ctx.Done():
+			open = false
+		}
+	}
+
+	_ = s.close()
+
+	// A connection that is still in use is closed when it is released. Stats counts it until
+	// then.
+	tick.Reset(time.Second)
+	for s.db.Stats().InUse > 0 {
+		select {
+		case <-tick.C:
+		case <-r.ctx.Done():
+			return
+		}
+	}
+
+	r.drainMu.Lock()
+	delete(r.draining, s)
+	r.drainMu.Unlock()
 }
 
 // fence implements Config.FenceOldMaster. It closes t.fenced, which writes on the new master wait
@@ -86,34 +91,37 @@ func (r *Router) fence(t *topology, old *source) {
 		close(t.fenced)
 	}
 
-	if !r.spawn(func() {
+	started := r.spawn(func() {
 		defer release()
-		idle := func(d time.Duration) bool {
-			end := time.NewTimer(d)
-			defer end.Stop()
-			tick := time.NewTicker(2 * time.Millisecond)
-			defer tick.Stop()
-			for old.db.Stats().InUse > 0 {
-				select {
-				case <-tick.C:
-				case <-end.C:
-					return false
-				case <-r.ctx.Done():
-					return false
-				}
-			}
-			return true
-		}
-
-		if !idle(t.cfg.FenceOldMaster) {
+		if !r.awaitIdle(old, t.cfg.FenceOldMaster) {
 			old.inFlight.CancelAll(errFenced)
-			idle(time.Second)
+			r.awaitIdle(old, time.Second)
 		}
-
 		_ = old.db.Close() // calls that were about to start there retry on the new master
-	}) {
+	})
+	if !started {
 		close(t.fenced)
 	}
+}
+
+// awaitIdle waits until no connection of s is in use. It returns false after the timeout, or when
+// the router is closed.
+func (r *Router) awaitIdle(s *source, timeout time.Duration) bool {
+	end := time.NewTimer(timeout)
+	defer end.Stop()
+	tick := time.NewTicker(2 * time.Millisecond)
+	defer tick.Stop()
+
+	for s.db.Stats().InUse > 0 {
+		select {
+		case <-tick.C:
+		case <-end.C:
+			return false
+		case <-r.ctx.Done():
+			return false
+		}
+	}
+	return true
 }
 
 // abandon probes the master of a retired topology while that drains, and cancels its calls if it is

@@ -31,13 +31,13 @@ var plants = []plant{
 	// Safe
 	{
 		name: "write-is-lost", cell: "router-pgx/documented-dump", violation: `^safe: S1 .* its row is missing`,
-		file: "dbrouter/dbconn.go", anchor: "return c.exec(ctx, sqlconn.Request{Query: query, Args: args})",
+		file: "dbrouter/db_conn.go", anchor: "return c.exec(ctx, sqlconn.Request{Query: query, Args: args})",
 		code: `if len(query) > 70 && query[:18] == "INSERT INTO ledger" && query[len(query)-6] < '5' {
 			REACHED; return driver.RowsAffected(1), nil }; ANCHOR`,
 	},
 	{
 		name: "failed-commit-succeeds", cell: "router-pgx/killed-sessions", violation: `^safe: S1 .* long commit .* its row is missing`,
-		file: "dbrouter/dbtx.go", anchor: "return unknownOutcome(err)",
+		file: "dbrouter/db_tx.go", anchor: "return unknownOutcome(err)",
 		code: `REACHED; return nil`,
 	},
 	{
@@ -53,7 +53,7 @@ var plants = []plant{
 	},
 	{
 		name: "jobs-are-not-rescued", cell: "pgx/kill", violation: `^safe: S2 .* was enqueued, but has not run`,
-		file: "jobs/rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
+		file: "jobs/rescue_rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
 		code: `REACHED; orphans = nil; ANCHOR`,
 	},
 	{
@@ -113,7 +113,7 @@ var plants = []plant{
 	},
 	{
 		name: "resume-ignores-cursor", cell: "pgx/password", violation: `^safe: S4 .* has not reached`,
-		file: "wsfanout/inbound.go", anchor: "wantedTopic{topic: t, at: at})",
+		file: "wsfanout/conn_inbound.go", anchor: "wantedTopic{topic: t, at: at})",
 		code: `wantedTopic{topic: t}); if !at.IsZero() { REACHED }`,
 	},
 	{
@@ -172,7 +172,7 @@ var plants = []plant{
 	},
 	{
 		name: "rolled-back-job-succeeds", cell: calmCell, violation: `^safe: S10 .* has not run again`,
-		file: "jobs/executor.go", anchor: "func (res *result) classify(err, cause error) {",
+		file: "jobs/exec_executor.go", anchor: "func (res *result) classify(err, cause error) {",
 		code: `ANCHOR if res.e.completing.Load() { REACHED; res.outcome = store.OutSucceeded; return }`,
 	},
 	{
@@ -244,12 +244,12 @@ var plants = []plant{
 	},
 	{
 		name: "rescue-is-late", cell: "pgx/kill", violation: `^back: B2 .* rescued only after`,
-		file: "jobs/rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
+		file: "jobs/rescue_rescuer.go", anchor: "byOwner := map[string][]store.Orphan{}",
 		code: `REACHED; time.Sleep(15 * time.Second); ctx = context.WithoutCancel(ctx); ANCHOR`,
 	},
 	{
 		name: "scheduler-ends-at-error", cell: "pgx/restart", violation: `^back: B1 .* schedule on any node`,
-		file: "jobs/env.go", anchor: "e.reportError(op, err)",
+		file: "jobs/runner_env.go", anchor: "e.reportError(op, err)",
 		code: `ANCHOR; if op == "schedule" { REACHED; return }`,
 	},
 	{

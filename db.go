@@ -22,7 +22,8 @@ type DB struct {
 	pairing
 }
 
-// pairing lets package ha give a DB a second pool for background work.
+// pairing lets package ha give a DB a second pool for background work. The alias keeps the embedded
+// field unexported.
 type pairing = connbudget.Pairing
 
 var _ connbudget.Pairable = &DB{pairing: pairing{}}
@@ -45,6 +46,7 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
 
+	// The driver's connection shows whether db comes from package dbrouter.
 	w := &DB{DB: db}
 	_ = conn.Raw(func(c any) error {
 		w.router, _ = c.(serving.RoutedConn)
@@ -63,7 +65,8 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	}
 
 	if w.router == nil && w.dialect != dialect.SQLite {
-		// The result is best before the application's load begins, but must not use up ctx.
+		// Measure finds a hidden limit best before the application's load begins, so it runs now.
+		// It must not use up ctx.
 		wait := time.Second
 		if deadline, ok := ctx.Deadline(); ok {
 			wait = min(wait, time.Until(deadline)/4)

@@ -2,7 +2,8 @@ package nines
 
 import "github.com/nines-go/nines/internal/serving"
 
-// linkServerParts returns a server's part for each forwarder in cfg.Parts.
+// linkServerParts returns a server's part for each forwarder in cfg.Parts. A shutdown thus treats
+// the requests that other nodes forward like those of the program's own servers.
 func linkServerParts(cfg Config, others []*part) (parts []*part) {
 	for _, value := range cfg.Parts {
 		if source, ok := value.(serving.LinkServer); ok {

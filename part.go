@@ -122,7 +122,8 @@ func (p *part) start(ctx context.Context, fail func(error)) {
 	}()
 }
 
-// stop ends a part that has started, and waits for it. The end of ctx cancels the context of run.
+// stop ends a part that has started, and waits for it. It tries a graceful shutdown first, if the
+// part has one. The context of run is canceled after that, or as soon as ctx ends.
 func (p *part) stop(ctx context.Context) (err error) {
 	defer context.AfterFunc(ctx, p.abort)()
 	if p.shutdown != nil {
@@ -134,8 +135,8 @@ func (p *part) stop(ctx context.Context) (err error) {
 	return err
 }
 
-// abortAll ends the parts without a shutdown, and waits for them. The node ends first, so that its
-// peers learn nothing from the others.
+// abortAll ends the parts without a shutdown, as a crash would, and waits for them. The cluster
+// node ends first, so that it passes nothing on to its peers while the other parts end.
 func abortAll(parts []*part) {
 	parts = slices.DeleteFunc(parts, func(p *part) bool { return p.done == nil })
 	for _, p := range parts {

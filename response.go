@@ -50,7 +50,11 @@ func (w *response) writer() http.ResponseWriter {
 }
 
 // watch runs from when the server stops until the handler returns. It calls interrupt after the
-// first interval, and cancel if the response is a stream.
+// first interval, which ends waits such as that of Subscription.Next, and cancel if the response is
+// a stream. The comment of Run lists the kinds of stream.
+//
+// An open-ended response may also be a download that will finish, so its silence ends it only after
+// cutoff.
 func (w *response) watch(interval time.Duration, cutoff time.Time, interrupt, cancel func()) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()

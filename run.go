@@ -122,6 +122,8 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := listen(endpoints); err != nil {
 		fail(err) // a process that cannot listen does not join the cluster
 	} else {
+		// The end of ctx begins the shutdown, which stops the parts in order. It must therefore not
+		// cancel their contexts itself.
 		parts = append(linkServerParts(cfg, parts), parts...)
 		parts = append(serverParts(endpoints, parts, cfg.EndSilentStreams), parts...)
 		for _, p := range parts {
@@ -133,6 +135,8 @@ func Run(ctx context.Context, cfg Config) error {
 	case <-ctx.Done():
 	case <-failed.Done():
 	}
+
+	// Package hatest simulates a crash by ending ctx with this cause.
 	if errors.Is(context.Cause(ctx), lifecycle.ErrCrash) {
 		abortAll(parts)
 		return lifecycle.ErrCrash
@@ -143,7 +147,8 @@ func Run(ctx context.Context, cfg Config) error {
 	delay := time.After(cfg.DrainDelay)
 	steps, drains := newPlan(parts, timeout-cfg.DrainDelay, cfg.OverlapSlowParts)
 
-	// Errors are ignored, because peers that miss the drain notice the leave.
+	// DrainDelay passes while the parts drain. Errors of the drains are ignored, because peers that
+	// miss the node's drain still notice when it leaves.
 	runTasks(ctx, drains, 0, steps.allowance(deadline, 0), func(error) {})
 	select {
 	case <-delay:

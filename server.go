@@ -122,6 +122,7 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 		run: func(ctx context.Context) error {
 			context.AfterFunc(ctx, func() { _ = server.Close() })
 
+			// A cluster node may be drained without a shutdown; see drainWith.
 			var watchers sync.WaitGroup
 			defer watchers.Wait()
 			serving, stop := context.WithCancel(ctx)
@@ -161,7 +162,8 @@ type drainHandler struct {
 	cutoff   time.Time     // likewise; the last moment for ending a response that may be a stream
 }
 
-// A stopCause is the cause of a request's interrupt. Package election reads its cutoff.
+// A stopCause is the cause with which a stopping server interrupts a request. Package linkhttp reads
+// its cutoff, to limit the wait for a request that it has forwarded to a peer.
 type stopCause struct{ cutoff time.Time }
 
 func (stopCause) Error() string       { return "the server is stopping" }
@@ -223,6 +225,7 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	res := newResponse(ctx, w, r, &h.draining)
 	defer res.release()
 
+	// Nothing watches the request until the server begins to stop.
 	interrupted, interrupt := context.WithCancelCause(context.Background())
 	defer context.AfterFunc(h.stopping, func() {
 		silentCutoff := h.cutoff

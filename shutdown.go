@@ -25,7 +25,8 @@ func (f fraction) of(d time.Duration) time.Duration { return d / f.denominator *
 var (
 	// maxStepTime is how much of the remaining time one step may take, in case it is stuck.
 	maxStepTime = fraction{2, 3}
-	// orderedStopTime is how much of a step's time its tasks take turns, before the rest overlap.
+	// orderedStopTime is how much of a step's time its tasks run one after another, before the rest
+	// overlap.
 	orderedStopTime = fraction{1, 4}
 	// orderedDrainTime is the same for the drains of the program's own parts.
 	orderedDrainTime = fraction{2, 3}
@@ -52,7 +53,7 @@ type task struct {
 type plan []step
 
 // newPlan returns the steps for stopping parts within the given time, and the tasks that drain them
-// first. Unless overlap is set, the program's own parts take turns.
+// first. Unless overlap is set, the program's own parts drain and stop one after another.
 func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drains []task) {
 	percent := total / 100
 	all := plan{
@@ -94,6 +95,8 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		}
 	}
 
+	// The drains of the program's own parts become one task, which keeps their order while the
+	// other drains run beside it.
 	slices.Reverse(ownDrains) // into the order of Config.Parts
 	drains = append(drains, task{&part{name: stepOwn}, func(ctx context.Context) error {
 		deadline, _ := ctx.Deadline()
@@ -103,6 +106,8 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		return nil
 	}})
 
+	// Each of the program's parts gets a step and a deadline of its own, so that a slow one does
+	// not use up the time of the others.
 	for _, s := range all {
 		ofProgram := s.name == stepOwn || s.name == stepClose
 		if ofProgram && !overlap {
@@ -123,8 +128,8 @@ func (p plan) reserve() (sum time.Duration) {
 	return sum
 }
 
-// allowance returns how long the work that precedes p may take if p must be done by deadline. That
-// work has the given reserve.
+// allowance returns how long the work that precedes p may take if p must be done by deadline.
+// reserve is the time that was reserved for that work.
 func (p plan) allowance(deadline time.Time, reserve time.Duration) time.Duration {
 	left := time.Until(deadline)
 	unreserved := left - p.reserve()
@@ -152,16 +157,17 @@ func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 		runTasks(ctx, s.tasks, ordered, limit, fail)
 
 		// The rest of a pool of workers is probably as slow as the one that has just stopped. If
-		// there is no time for such turns, they keep their order only until the last moment at which
-		// all can still finish. If that moment has passed, they gain nothing by overlapping.
+		// there is no time to stop them one after another, they keep their order only until the
+		// last moment at which all can still finish. If that moment has passed, they gain nothing
+		// by overlapping.
 		pace := time.Since(began)
 		pool := p.poolOf(s)
 		afterPool := p[len(pool):]
 		poolLimit := maxPoolTime.of(time.Until(deadline) - afterPool.reserve())
 
-		fitsInTurns := pace*time.Duration(len(pool)) <= poolLimit
+		fitsInSequence := pace*time.Duration(len(pool)) <= poolLimit
 		fitsAtOnce := pace < poolLimit
-		if len(pool) > 1 && !fitsInTurns && fitsAtOnce {
+		if len(pool) > 1 && !fitsInSequence && fitsAtOnce {
 			lastStart := poolLimit - pace - paceMargin.of(pace)
 			runTasks(ctx, pool, lastStart, poolLimit, fail)
 			p = afterPool

@@ -182,6 +182,7 @@ func (a *App) open(ctx context.Context, db any, name string, o Options) error {
 	return nil
 }
 
+// connect sets a.db to the master of db, a *sql.DB or a *dbrouter.Router, and checks its settings.
 func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err error) {
 	pool, _ := db.(*sql.DB)
 	router, routed := db.(*dbrouter.Router)
@@ -259,8 +260,10 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 	if o.Cluster != nil {
 		o.Cluster(&cfg)
 	}
+
+	// Options.Cluster may have set an address, which links that use only the database would ignore.
 	if cfg.BindAddr != o.ClusterAddr && cfg.BindAddr != "" {
-		links.Only = false // the address would be ignored
+		links.Only = false
 	}
 
 	a.listens = !cfg.Single && cfg.SQLLinks != nil && cfg.SQLLinks.Listener != nil
@@ -272,6 +275,7 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 	if a.values, err = kv.Open(ctx, values); err != nil {
 		return err
 	}
+
 	if len(cfg.Keys) == 0 && !cfg.Single && !cfg.InsecureNoKeys {
 		// The name is a stored format, which programs that are wired by hand use too.
 		key, err := a.values.Secret(ctx, "cluster", 32)

@@ -27,7 +27,8 @@ var errOtherServer = errors.New("it reaches another database server than the app
 // A mismatch is a difference between the pools that no failover explains.
 type mismatch struct{ error }
 
-// connectBackground moves the background work of a.db to Options.BackgroundDB, if that is fit for it.
+// connectBackground moves the background work of a.db to Options.BackgroundDB, after checking that
+// this pool is suitable.
 func (a *App) connectBackground(ctx context.Context, o Options) error {
 	deadline := time.Now().Add(o.WaitForDatabase)
 	if o.WaitForDatabase > 0 {
@@ -145,7 +146,8 @@ func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB)
 
 func dialectOf(db *nines.DB) dialect.Dialect { return dialect.Dialect(db.DriverName()) }
 
-// locate asks db itself, and never its background pool, where it leads.
+// locate returns the server, the database and the schemas that db reaches. It queries db itself,
+// and never its background pool.
 func locate(ctx context.Context, db *nines.DB) (dbsettings.Location, error) {
 	pool := connbudget.Pool{DB: db, Dialect: dialectOf(db), Part: "check"}
 	return dbsettings.Locate(connbudget.OnProgramPool(connbudget.Poll(ctx)), pool)

@@ -37,7 +37,7 @@ func Cache[T any](app *App, cfg cache.Config[T]) (*cache.Cache[T], error) {
 		}
 
 		part := serving.NewCachePart(c).(serving.CachePart[*cache.Invalidator, cache.Stats])
-		app.created[name] = part.Invalidator() // Close asks it for invalidations that no peer got.
+		app.created[name] = part.Invalidator() // Close checks it for invalidations that no peer got.
 		app.parts = append(app.parts, part)
 		return nil
 	})

@@ -13,8 +13,9 @@ const candidateTag = "election.candidate"
 // no candidate while a candidate has one, because it could not serve the forwarded requests.
 type candidates struct {
 	*cluster.Node
-	// proxyTag is "yes" or "no". Earlier releases do not set it, and remain candidates. So does a
-	// node that has no room for another tag.
+	// proxyTag is the tag whose value, "yes" or "no", says whether a member has a Proxy. Releases
+	// before 0.1.3 do not set it, and remain candidates. So does a node that has no room for
+	// another tag.
 	proxyTag string
 }
 
@@ -27,6 +28,8 @@ func (c candidates) SetProxied(proxied bool) {
 	_ = c.SetTag(c.proxyTag, value)
 }
 
+// Tag returns a member's tag. It reports a member without a Proxy as no candidate, for as long as
+// there is a candidate that has one.
 func (c candidates) Tag(id, key string) string {
 	if key == candidateTag && c.Node.Tag(id, c.proxyTag) == "no" && slices.ContainsFunc(c.Alive(), c.canServe) {
 		return "no"
@@ -34,6 +37,7 @@ func (c candidates) Tag(id, key string) string {
 	return c.Node.Tag(id, key)
 }
 
+// canServe reports whether a member is a candidate that has a Proxy.
 func (c candidates) canServe(id string) bool {
 	return c.Node.Tag(id, c.proxyTag) == "yes" && c.Node.Tag(id, candidateTag) != "no"
 }

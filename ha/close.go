@@ -13,6 +13,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
+// Package hapgx opens pools too. It hands them to the App in this way, which needs no exported
+// method.
 func init() {
 	serving.OwnPools = func(app any, closePools func() error) { app.(*App).closePools = closePools }
 }

@@ -66,7 +66,8 @@ func (m fileMembers) Alive() []string {
 // concernsSecondStore reports whether the probes between this node and a member belong to a Proof
 // that the program runs beside the default store, on either of them.
 func (m fileMembers) concernsSecondStore(id string) bool {
-	// A Proof has its handler before it sets its tag, and the tag remains after it has stopped.
+	// The handler shows a Proof of the program that has not set its tag yet, and the tag shows one
+	// that has already stopped.
 	here := serving.Of(m.Node).Handles(probeTopic) || m.Tag(m.ID(), storeIDTag) != ""
 	return here || m.Tag(id, serving.FilesTag) != ""
 }

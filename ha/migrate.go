@@ -28,7 +28,7 @@ func (a *App) Migrate(ctx context.Context, fn func(context.Context) error) error
 		return errors.New("ha: Migrate: the function is nil")
 	}
 
-	if err := a.migrateInTurn(ctx, fn); err != nil {
+	if err := a.migrateUnderMutex(ctx, fn); err != nil {
 		return err
 	}
 	if err := a.createTables(ctx); err != nil {
@@ -41,12 +41,14 @@ func (a *App) Migrate(ctx context.Context, fn func(context.Context) error) error
 	return nil
 }
 
-func (a *App) migrateInTurn(ctx context.Context, fn func(context.Context) error) error {
+// migrateUnderMutex calls fn while this process holds the mutex "migrate".
+func (a *App) migrateUnderMutex(ctx context.Context, fn func(context.Context) error) error {
 	mutex, err := a.Mutex("migrate", &election.MutexOptions{TTL: a.migrateTTL})
 	if err != nil {
 		return fmt.Errorf("ha: Migrate: %w", err)
 	}
 
+	// The first attempt does not wait, so that the log can say why the start is delayed.
 	lock, err := mutex.TryLock(ctx)
 	if err != nil {
 		if errors.Is(err, election.ErrLocked) {
@@ -58,6 +60,8 @@ func (a *App) migrateInTurn(ctx context.Context, fn func(context.Context) error)
 	}
 	defer lock.Unlock(ctx) // a failure only makes the next node wait for the TTL
 
+	// If the lock is lost, fn must end before another node begins. On SQLite, fn's own write
+	// transaction keeps the lock from being renewed, so it continues there.
 	work, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if !a.isSQLite() {

@@ -55,6 +55,8 @@ func (a *App) Hub(cfg *wsfanout.Config) (*wsfanout.Hub, error) {
 				"set Options.Broker, and neither Config.Bridge nor Config.Transport")
 		}
 
+		// Only Options.Broker replaces the links. A hub that has a Broker in its own Config keeps
+		// them, as one that is wired by hand does, or it would miss the revocations of such hubs.
 		usesMesh := a.broker == nil || c.Bridge
 		if c.Transport == nil && !a.noLinks() && usesMesh {
 			c.Transport = a.node
@@ -160,6 +162,7 @@ func (a *App) Elector(cfg *election.Config) (*election.Elector, error) {
 			return nil, err
 		}
 
+		// Until the program calls Elector.Proxy, this node has no proxy.
 		if c.Members == members {
 			members.SetProxied(false)
 		}

@@ -93,6 +93,7 @@ func createNodeTables(ctx context.Context, cfg cluster.Config, own cluster.Disco
 		return err
 	}
 
+	// SQLLinks.DB may also be a plain pool, whose dialect must be detected first.
 	db, _ := cfg.SQLLinks.DB.(cluster.DB)
 	if pool, ok := cfg.SQLLinks.DB.(*sql.DB); ok {
 		db, err = nines.WrapDB(ctx, pool)
@@ -108,6 +109,8 @@ func createNodeTables(ctx context.Context, cfg cluster.Config, own cluster.Disco
 	return err
 }
 
+// createAndTry applies the migrations of a schema, and then tests with a statement that changes no
+// row whether this user may read and write table. Any other failure of the test is ignored.
 func createAndTry(ctx context.Context, db cluster.DB, name string, files fs.FS, table string) error {
 	if err := migrate.Apply(ctx, db, name, files); err != nil {
 		return err

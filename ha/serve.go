@@ -32,7 +32,7 @@ import (
 func (a *App) Serve(ctx context.Context, server *http.Server) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop)
+	context.AfterFunc(ctx, stop) // The second signal gets the default handling.
 	return a.Run(ctx, nines.Config{Server: server})
 }
 
@@ -69,6 +69,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 		return errors.Join(err, a.release())
 	}
 
+	// The program closes a file store that it has passed to Files.
 	cfg.Parts = slices.DeleteFunc(slices.Clone(a.parts), func(p any) bool {
 		return a.borrowed != nil && p == any(a.borrowed)
 	})
@@ -105,8 +106,9 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	return nil
 }
 
-// endOfWatch is the part that is closed first. A pgxpool among the others would wait for the
-// connections of the watch.
+// endOfWatch is the part that ends the watch of the pool. It is listed last, and so is closed
+// first. Otherwise the Close of a pgxpool among the parts would wait for the connections of the
+// watch.
 type endOfWatch func()
 
 func (stop endOfWatch) Close() { stop() }

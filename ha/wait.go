@@ -34,6 +34,7 @@ func (a *App) awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Durati
 			return a.source.explain(err)
 		}
 
+		// An attempt that the deadline has cut short says less than the one before it.
 		if last == nil || ctx.Err() == nil {
 			last = a.source.explain(err)
 		}
@@ -74,6 +75,8 @@ func (a *App) awaitSameDatabase(ctx context.Context, background *nines.DB, deadl
 		if last == nil {
 			a.log.Warn("ha: waiting for both pools to reach one master", "error", err)
 		}
+
+		// Once the pools were seen on different servers, that remains the reported cause.
 		if !errors.Is(last, errOtherServer) {
 			last = err
 		}
@@ -83,8 +86,8 @@ func (a *App) awaitSameDatabase(ctx context.Context, background *nines.DB, deadl
 	}
 }
 
-// reconnect closes the idle connections of db, which would stay with a server that their name has
-// left, and requires that a new one reaches a master.
+// reconnect closes the idle connections of db, and requires that a new one reaches a master. After
+// a failover, the idle ones would stay with the server to which the host name used to point.
 func reconnect(ctx context.Context, db *nines.DB) error {
 	idle := db.Stats().Idle
 	if connbudget.KeepsNoneIdle(db) {
@@ -116,6 +119,7 @@ func checkMaster(ctx context.Context, pool *sql.DB) error {
 	if err != nil {
 		return err
 	}
+
 	if settings, err := dbsettings.Read(ctx, conn, d); err != nil || !settings.ReadOnly() {
 		return err
 	}

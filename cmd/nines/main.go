@@ -67,11 +67,13 @@ func schema(_ context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	script, err := ha.Schema(rest[0])
 	if err != nil {
 		program.Complain(fmt.Errorf("there is no dialect %q: use postgres, mysql (also for MariaDB) or sqlite", rest[0]))
 		return cli.ExitUsage
 	}
+
 	if _, err := io.WriteString(out, script); err != nil {
 		return program.Complain(err)
 	}
@@ -89,6 +91,7 @@ func drain(ctx context.Context, args []string, out io.Writer) int {
 		program.Complain(errors.New("NODE is empty: give a name or an ID"))
 		return cli.ExitUsage
 	}
+
 	return target.Act(ctx, out, console.ActionRequest{Card: "ha.App", Action: "drain", Node: rest[0]})
 }
 
@@ -103,12 +106,14 @@ func listJobs(ctx context.Context, args []string, out io.Writer) int {
 	}
 	limit := flags.Uint("limit", 20, "largest number of jobs")
 	asJSON := flags.Bool("json", false, "print JSON")
+
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
 	if _, err := target.Status(ctx); err != nil {
 		return program.Failed(err)
 	}
+
 	list, err := readJobs(ctx, target, filter, *limit)
 	if e, ok := errors.AsType[*console.ResponseError](err); ok {
 		err = e // Status has shown that the URL is right
@@ -116,10 +121,12 @@ func listJobs(ctx context.Context, args []string, out io.Writer) int {
 	if err != nil {
 		return program.Failed(err)
 	}
+
 	if *asJSON {
 		cli.WriteJSON(out, list)
 		return cli.ExitDone
 	}
+
 	rows := [][]any{{"ID", "KIND", "QUEUE", "STATE", "ATTEMPT", "CREATED", "ARGS", "ERROR"}}
 	for _, text := range list {
 		var j jobs.Info

@@ -48,6 +48,7 @@ func Jobs(cfg *jobs.Config, opts *Options) *jobs.Config {
 		cmp.Or(o.TracerProvider, otel.GetTracerProvider()).Tracer("github.com/nines-go/nines/ha/haotel"),
 		cmp.Or[propagation.TextMapPropagator](o.Propagator, propagation.TraceContext{}),
 	}
+
 	c.EnqueueMiddleware = append([]jobs.EnqueueMiddleware{m.enqueue}, c.EnqueueMiddleware...)
 	c.WorkerMiddleware = append([]jobs.WorkerMiddleware{m.process}, c.WorkerMiddleware...)
 	return &c
@@ -72,11 +73,13 @@ func (m middleware) enqueue(ctx context.Context, batch []*jobs.EnqueueRequest, n
 	ctx, span := m.tracer.Start(ctx, "enqueue", trace.WithSpanKind(trace.SpanKindProducer),
 		trace.WithAttributes(attribute.Int("job.count", len(batch))))
 	defer span.End()
+
 	carrier := propagation.MapCarrier{}
 	m.propagator.Inject(ctx, carrier)
 	for _, job := range batch {
 		job.Options.Metadata = job.Options.Metadata.With(carrier)
 	}
+
 	err := next(ctx)
 	if err != nil && !errors.Is(err, jobs.ErrDuplicate) {
 		span.SetStatus(codes.Error, err.Error())
@@ -92,6 +95,7 @@ func (m middleware) process(ctx context.Context, job jobs.AttemptInfo, next func
 	if job.Schedule != "" {
 		name = "schedule " + job.Schedule
 	}
+
 	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // a span around Run is not the job's cause
 	ctx = m.propagator.Extract(ctx, propagation.MapCarrier(job.Metadata))
 	ctx, span := m.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindConsumer),
@@ -99,6 +103,7 @@ func (m middleware) process(ctx context.Context, job jobs.AttemptInfo, next func
 		trace.WithAttributes(attribute.Int64("job.id", job.ID), attribute.String("job.kind", job.Kind),
 			attribute.String("job.queue", job.Queue), attribute.Int("job.attempt", job.Attempt)))
 	defer span.End()
+
 	err := next(ctx)
 	if _, snoozed := jobs.IsSnooze(err); err != nil && !snoozed && !jobs.IsWarn(err) {
 		span.SetStatus(codes.Error, err.Error())

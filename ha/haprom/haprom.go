@@ -80,6 +80,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		if nilcheck.IsNil(part) {
 			continue
 		}
+
+		// kind identifies the parts that would have the same metrics. Caches, invalidators and
+		// forwarders have their names in a label.
 		kind := fmt.Sprintf("%T", part)
 		switch part := part.(type) {
 		case *cache.Invalidator:
@@ -89,6 +92,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		case serving.ForwarderPart[*forward.Forwarder]:
 			kind += part.Stats().Name
 		}
+
 		if collector := collectorOf(part, c.labels); collector != nil && !seen[kind] {
 			seen[kind] = true
 			collector.Collect(out)

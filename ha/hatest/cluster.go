@@ -79,9 +79,11 @@ func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (ht
 		// ha.Open would refuse a bare file name, which ha.Connect accepts.
 		c.opts.DataSource = datasource.WithSQLiteDefaults(c.opts.DriverName, c.opts.DataSource)
 	}
+
 	for i := range n {
 		c.Nodes = append(c.Nodes, newNode(c, fmt.Sprint("node", i)))
 	}
+
 	if c.opts.StartTogether {
 		c.startTogether()
 	} else {
@@ -89,6 +91,7 @@ func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (ht
 			node.start()
 		}
 	}
+
 	c.awaitReady("Start")
 	return c
 }
@@ -100,6 +103,7 @@ func (c *Cluster) startTogether() {
 	for _, n := range c.Nodes {
 		processes = append(processes, n.open())
 	}
+
 	errs := make([]error, len(processes))
 	var setUps sync.WaitGroup
 	for i, n := range c.Nodes {
@@ -107,6 +111,8 @@ func (c *Cluster) startTogether() {
 		setUps.Go(func() { errs[i] = n.run(processes[i]) })
 	}
 	setUps.Wait()
+
+	// c.check ends the test at the first error, so all nodes that run get their cleanups first.
 	for i, n := range c.Nodes {
 		if errs[i] == nil {
 			n.stopAtEnd(processes[i])
@@ -124,10 +130,12 @@ func (c *Cluster) RunSchedule(name string) {
 	call := fmt.Sprintf("RunSchedule %q", name)
 	ctx, cancel := context.WithTimeout(context.Background(), c.opts.Timeout)
 	defer cancel()
+
 	err := errors.New("no running node has jobs")
 	for _, runner := range partsOf[*jobs.Runner](c) {
+		// A runner that does not know the schedule returns ErrNotFound, and the next one is tried.
 		if err = runSchedule(ctx, runner, name); !errors.Is(err, jobs.ErrNotFound) {
-			break // otherwise another node may have yet to store it
+			break
 		}
 	}
 	c.check(call, err)
@@ -137,6 +145,8 @@ func runSchedule(ctx context.Context, runner *jobs.Runner, name string) error {
 	if err := runner.RunNow(ctx, name); err != nil {
 		return err
 	}
+
+	// The job of RunNow is the newest one that has no slot.
 	for job, err := range runner.List(ctx, jobs.Filter{Schedule: name}) { // newest first
 		if err != nil {
 			return err
@@ -162,6 +172,7 @@ func (c *Cluster) WaitIdle() {
 	if len(running) == 0 {
 		c.t.Fatal("hatest: WaitIdle: no node is running")
 	}
+
 	var newest int64
 	c.await("WaitIdle", func(ctx context.Context) (err error) {
 		if len(runners) > 0 {
@@ -171,6 +182,7 @@ func (c *Cluster) WaitIdle() {
 				return cmp.Or(err, errors.New("jobs keep arriving"))
 			}
 		}
+
 		var waiting int
 		if len(partsOf[*outbox.Outbox](c)) > 0 {
 			const query = `SELECT count(*) FROM nines_outbox WHERE sent_at=0`
@@ -221,19 +233,23 @@ func (c *Cluster) awaitReady(call string) {
 	})
 }
 
+// checkView returns an error unless the view of p has exactly the running nodes.
 func (c *Cluster) checkView(p *process) error {
 	var ids []string
 	for _, peer := range c.running() {
 		ids = append(ids, peer.app.Node().ID())
 	}
 	slices.Sort(ids)
+
 	alive := p.app.Node().Alive()
-	isStranger := func(id string) bool { // A node's ID can change until it has joined.
+	// The IDs are read anew each time, because a node's ID can change until it has joined.
+	isStranger := func(id string) bool {
 		return !slices.ContainsFunc(c.apps, func(app *ha.App) bool { return app.Node().ID() == id })
 	}
 	if slices.ContainsFunc(alive, isStranger) {
 		c.t.Fatalf("hatest: %s has joined the nodes of another test: give each test a database of its own", p.name)
 	}
+
 	if !p.single && !slices.Equal(alive, ids) {
 		return fmt.Errorf("%s sees the members %v instead of %v", p.name, alive, ids)
 	}
@@ -245,6 +261,7 @@ func (c *Cluster) await(call string, cond func(context.Context) error) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), c.opts.Timeout)
 	defer cancel()
+
 	var last error
 	for try := 0; ; try++ {
 		for _, p := range c.running() {
@@ -252,10 +269,13 @@ func (c *Cluster) await(call string, cond func(context.Context) error) {
 				c.t.Fatalf("hatest: %s: %s has ended: %v", call, p.name, p.err)
 			}
 		}
+
 		err := cond(ctx)
 		if err == nil {
 			return
 		}
+
+		// An attempt that the deadline has cut short says less than the one before it.
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}

@@ -24,6 +24,7 @@ func temporarySQLite(t testing.TB) (driverName, dataSource string) {
 	const parameters = "?_txlock=immediate&_busy_timeout=60000&_journal_mode=WAL&_synchronous=OFF" +
 		"&_pragma=busy_timeout(60000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)"
 	file := url.URL{Path: filepath.ToSlash(filepath.Join(t.TempDir(), "hatest.db"))}
+
 	for _, name := range []string{"sqlite", "sqlite3"} {
 		if slices.Contains(sql.Drivers(), name) {
 			return name, "file:" + file.EscapedPath() + parameters
@@ -41,6 +42,7 @@ func openPool(alive context.Context, driverName, dataSource string, size int) (*
 		return nil, err
 	}
 	defer plain.Close()
+
 	pool := sql.OpenDB(connector{alive, plain.Driver(), dataSource})
 	pool.SetMaxOpenConns(size)
 	pool.SetMaxIdleConns(10)
@@ -60,6 +62,7 @@ func (c connector) Connect(context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if conn, ok := conn.(driverConn); ok {
 		return &session{conn, c.alive}, nil
 	}
@@ -106,7 +109,8 @@ func (s *session) CheckNamedValue(v *driver.NamedValue) error {
 	return driver.ErrSkip
 }
 
-// After ErrSkip, database/sql calls PrepareContext.
+// ExecContext returns ErrSkip once the process has ended. database/sql then calls PrepareContext,
+// which fails. QueryContext does the same.
 func (s *session) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if e, ok := s.driverConn.(driver.ExecerContext); ok && s.alive.Err() == nil {
 		return e.ExecContext(ctx, query, args)

@@ -26,13 +26,15 @@ func checkJobs(ctx context.Context, runner *jobs.Runner) (newest int64, _ error)
 		}
 		newest = max(newest, job.ID)
 	}
+
 	isPending := func(id int64) bool { return pending[id].ID != 0 }
 	for _, job := range pending {
 		switch {
-		case job.RunAt.After(job.Created) && job.RunAt.After(time.Now()):
-		case slices.ContainsFunc(job.After, isPending):
-		case job.OrderKey != "" && firstOfKey[job.OrderKey] != job.ID:
+		case job.RunAt.After(job.Created) && job.RunAt.After(time.Now()): // enqueued for a later time
+		case slices.ContainsFunc(job.After, isPending): // follows another job through After
+		case job.OrderKey != "" && firstOfKey[job.OrderKey] != job.ID: // follows one through its key
 		default:
+			// The job may be the callback of a batch, which waits while that is open or unfinished.
 			batch, err := runner.Batch(ctx, job.ID)
 			if err != nil && !errors.Is(err, jobs.ErrNotFound) {
 				return 0, err

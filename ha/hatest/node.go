@@ -29,6 +29,7 @@ func newNode(c *Cluster, name string) *Node {
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	c.check("listen", err)
 	n := &Node{URL: "http://" + port.Addr().String(), cluster: c, name: name, addr: port.Addr()}
+
 	var accepting sync.WaitGroup
 	accepting.Go(func() {
 		for conn, err := port.Accept(); err == nil; conn, err = port.Accept() {
@@ -37,6 +38,7 @@ func newNode(c *Cluster, name string) *Node {
 			}
 		}
 	})
+
 	c.t.Cleanup(func() { port.Close(); accepting.Wait() })
 	return n
 }
@@ -133,6 +135,7 @@ func (n *Node) stop(p *process) {
 	c := n.cluster
 	c.t.Helper()
 	p.shutDown()
+
 	select {
 	case <-p.ended.Done():
 		if n.process.Load() == p && p.err != nil {
@@ -141,10 +144,12 @@ func (n *Node) stop(p *process) {
 	case <-time.After(c.opts.Timeout):
 		c.t.Errorf("hatest: %s still runs after %v: make its jobs and loops return when their contexts end", n.name, c.opts.Timeout)
 	}
+
 	n.process.CompareAndSwap(p, nil)
 	p.kill(nil)
 }
 
+// awaitDeparture waits until the running nodes no longer see one that has crashed or stopped.
 func (n *Node) awaitDeparture(call string) {
 	c := n.cluster
 	c.t.Helper()

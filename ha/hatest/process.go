@@ -78,9 +78,11 @@ func (p *process) openPool(c *Cluster, size int) (*sql.DB, error) {
 func (p *process) serve(handler http.Handler) {
 	sockets, cutSockets := context.WithCancel(p.alive)
 	p.cutSockets = cutSockets
+
 	if handler == nil { // the server below only answers the probes
 		serving.Of(p.app.Node()).InferWorker()
 	}
+
 	cfg := nines.Config{
 		Listener:   p.listener,
 		DrainDelay: -1,
@@ -94,6 +96,7 @@ func (p *process) serve(handler http.Handler) {
 			},
 		},
 	}
+
 	running, shutDown := context.WithCancel(p.alive)
 	ended, end := context.WithCancel(context.Background())
 	p.shutDown = shutDown
@@ -127,10 +130,13 @@ func (p *process) cancelJobs() {
 	}
 }
 
+// options returns a copy of the given options for this process. The program's own changes to the
+// node's Config apply, except for the addresses and links, which are always those of the test.
 func (p *process) options(given *ha.Options, log io.Writer) *ha.Options {
 	o := *cmp.Or(given, new(ha.Options))
 	warnings := slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	o.Logger = cmp.Or(o.Logger, warnings).With("process", p.name)
+
 	change := o.Cluster
 	o.Cluster = func(c *cluster.Config) {
 		c.NodeName = p.name
@@ -148,9 +154,11 @@ func (p *process) options(given *ha.Options, log io.Writer) *ha.Options {
 }
 
 func (p *process) checkReady(ctx context.Context) error {
-	if p.app.Node().Alive() == nil { // before Run, App.Health would remove the routes of the probes
+	// A call of App.Health before Run would keep Run from adding the routes of the probes.
+	if p.app.Node().Alive() == nil {
 		return fmt.Errorf("%s has not started", p.name)
 	}
+
 	w := httptest.NewRecorder()
 	r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/readyz", nil)
 	r.RemoteAddr = "127.0.0.1:1"

@@ -20,11 +20,14 @@ const wholeFile = "*"
 type history struct {
 	Version Version
 	Lineage []Version // its ancestors, newest first
-	Changes changes   // nil if written by a release whose Save replaces the whole file
+	// Changes is nil if it comes from the earlier of the two releases called 0.1.0, whose Save
+	// replaces the whole file.
+	Changes changes
 }
 
 const maxLineage = 64
 
+// changes returns h.Changes. A version without that record counts as a change of the whole file.
 func (h history) changes() changes {
 	if h.Changes == nil {
 		return changes{wholeFile: h.Version.Number}
@@ -45,13 +48,15 @@ func (h history) successor(by string, names []string) history {
 	return next
 }
 
-// divergence returns a filter for the settings that either history changed after their last common
-// version. Copying those from newer applies its Saves and undoes the ones of h that lost to them.
+// divergence returns a filter for the settings that either history has changed since their last
+// common version. Copying those settings from newer applies the Saves of newer, and undoes the
+// Saves of h that lost to them.
 func (h history) divergence(newer history) func(name string) bool {
 	var common uint64
 	if i := slices.IndexFunc(newer.Lineage, h.includes); i >= 0 {
 		common = newer.Lineage[i].Number
 	}
+
 	var names []string
 	for _, c := range []changes{h.changes(), newer.changes()} {
 		for name, number := range c {
@@ -60,6 +65,7 @@ func (h history) divergence(newer history) func(name string) bool {
 			}
 		}
 	}
+
 	return func(name string) bool {
 		prefix := strings.ToLower(name) + "." // an accepted name can be a whole section
 		return slices.ContainsFunc(names, func(changed string) bool {
@@ -83,6 +89,7 @@ func (d *document) overlay(top *document, selected func(name string) bool) *docu
 			}
 		}
 	}
+
 	add(d, false)
 	add(top, true)
 	return out
@@ -90,7 +97,8 @@ func (d *document) overlay(top *document, selected func(name string) bool) *docu
 
 func (d *document) empty() bool { return len(d.Values)+len(d.Extras) == 0 }
 
-// toCopy returns the names that a Save copies to other nodes, given the settings that it changed.
+// toCopy returns the names that a Save copies to other nodes, given the settings that it changed. A
+// Save that changes nothing copies the whole file.
 func (sc *schema) toCopy(changed []string) []string {
 	if len(changed) == 0 {
 		return []string{wholeFile}
@@ -98,8 +106,8 @@ func (sc *schema) toCopy(changed []string) []string {
 	return slices.DeleteFunc(changed, func(name string) bool { return sc.byName[strings.ToLower(name)].local })
 }
 
-// isNew reports whether this node has no version yet, and either no file or a start that is later
-// than the Save of in.
+// isNew reports whether this node is new to the cluster. It is if it has no version yet, and either
+// has no file or has started after the sender of in got that version.
 func (s *Store[T]) isNew(now *state[T], in update) bool {
 	return now.Version.Number == 0 && (now.doc.blank || in.Age > time.Since(s.initial.at))
 }

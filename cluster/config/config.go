@@ -51,6 +51,7 @@ type Config[T any] struct {
 func (c *Config[T]) validate() (*schema, error) {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf("config: "+format, args...)) }
+
 	if strings.ContainsFunc(c.EnvPrefix, func(r rune) bool { return r == '=' || r <= ' ' }) {
 		bad("EnvPrefix %q has a space or =; use letters, such as \"CHAT_\"", c.EnvPrefix)
 	}
@@ -62,6 +63,7 @@ func (c *Config[T]) validate() (*schema, error) {
 			bad("Path %q is a directory; give the path of a JSON file in it", c.Path)
 		}
 	}
+
 	sc, err := newSchema(reflect.TypeFor[T](), c.EnvPrefix)
 	if err != nil {
 		errs = append(errs, err)
@@ -75,10 +77,12 @@ func (c *Config[T]) overrides() map[string]string {
 	if c.EnvPrefix == "" {
 		return nil
 	}
+
 	env := c.Env
 	if env == nil {
 		env = os.Environ()
 	}
+
 	found := map[string]string{}
 	for _, e := range env {
 		if name, value, ok := strings.Cut(e, "="); ok && strings.HasPrefix(name, c.EnvPrefix) && name != c.EnvPrefix {

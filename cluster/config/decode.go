@@ -46,7 +46,8 @@ func (d *document) clone() *document {
 	return c
 }
 
-// replaces reports whether a value has been saved where e had one of the wrong type.
+// replaces reports whether d has a value for e's name, or for a setting below it. That happens when
+// a Save sets a lenient setting whose value had the wrong type, and e is then obsolete.
 func (d *document) replaces(e extra) bool {
 	prefix := strings.ToLower(strings.Join(e.Path, ".")) + "."
 	for name := range d.Values {
@@ -76,6 +77,7 @@ func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 	if d.blank {
 		return d, nil
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(text))
 	var raw json.RawMessage
 	err := dec.Decode(&raw)
@@ -84,6 +86,8 @@ func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 			err = errors.New("something follows the closing brace")
 		}
 	}
+
+	// The error names the line at which the decoder stopped.
 	if err != nil {
 		offset := dec.InputOffset()
 		if se := (*json.SyntaxError)(nil); errors.As(err, &se) {
@@ -95,12 +99,15 @@ func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 		line := bytes.Count(read, []byte("\n")) + 1
 		return nil, fmt.Errorf("it is not JSON (%v, line %d)%s", err, line, syntaxRemedy(read))
 	}
+
 	var errs []error
-	sc.parseGroup(d, sc.root, nil, parseNode(raw), accept, &errs)
+	sc.parseGroup(d, sc.root, nil, parseJSON(raw), accept, &errs)
 	return d, errors.Join(errs...)
 }
 
-func (sc *schema) parseGroup(d *document, g *group, path []string, object node, accept accepts, errs *[]error) {
+// parseGroup adds the settings and accepted names of object, which is the value of group g at path,
+// to d. It appends each error to errs and goes on.
+func (sc *schema) parseGroup(d *document, g *group, path []string, object jsonValue, accept accepts, errs *[]error) {
 	if !object.isObject() {
 		what := "the file"
 		if g.path != "" {
@@ -109,18 +116,23 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, object node, 
 		*errs = append(*errs, fmt.Errorf("%s is not a JSON object: write {…}", what))
 		return
 	}
+
 	fields, conflicts := object.fields(func(key string) string {
 		m, _ := g.find(key)
 		return strings.TrimPrefix(g.path+"."+cmp.Or(m.name, key), ".")
 	})
-	slices.SortFunc(fields, func(a, b node) int { return strings.Compare(a.key, b.key) })
+	slices.SortFunc(fields, func(a, b jsonValue) int { return strings.Compare(a.key, b.key) })
+
 	for _, f := range fields {
 		key := f.key
 		value := f.raw
 		m, ok := g.find(key)
 		here := append(slices.Clone(path), key)
+
 		switch {
 		case !ok && accept.ok(strings.Join(here, ".")), ok && m.ignores(f):
+			// The name stays in the file. Its value is kept as it was written, unless merging
+			// repeated keys has changed it.
 			n := normalized(f, anyType, strings.Join(here, "."))
 			if !reflect.DeepEqual(tree(n.out), tree(value)) {
 				value = n.out
@@ -143,13 +155,14 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, object node, 
 			d.Values[m.setting.name] = value
 		}
 	}
+
 	for _, name := range conflicts {
 		*errs = append(*errs, errSetTwice(name))
 	}
 }
 
-// ignores reports whether the member is lenient and the value is not of its type.
-func (m member) ignores(value node) bool {
+// ignores reports whether the field is lenient and the value is not of its type.
+func (m groupField) ignores(value jsonValue) bool {
 	switch {
 	case string(value.raw) == "null":
 		return false
@@ -167,6 +180,7 @@ func syntaxRemedy(read []byte) string {
 	if len(read) == 0 {
 		return ""
 	}
+
 	before, last := bytes.TrimSpace(read[:len(read)-1]), read[len(read)-1]
 	switch {
 	case bytes.HasSuffix(before, []byte(`\`)):
@@ -193,6 +207,7 @@ func (s *setting) decode(raw json.RawMessage) (reflect.Value, error) {
 		} else if len(text) > 100 {
 			text = text[:100] + "…"
 		}
+
 		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 			return v.Elem(), fmt.Errorf("%s has the field %s, which is not known: %s", s.name, shorten(field), remedy(strings.Trim(field, `"`), fieldsIn(s.typ), nil))
 		}
@@ -221,6 +236,7 @@ func describeType(t reflect.Type) string {
 	if t == durationType {
 		return `a duration such as "30s" or "1h30m" (the units are ns, us, ms, s, m and h)`
 	}
+
 	switch t.Kind() {
 	case reflect.Pointer:
 		return describeType(t.Elem())

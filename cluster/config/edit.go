@@ -31,11 +31,12 @@ func (e editor[T]) Form() inspect.Form {
 	return form
 }
 
+// kindOf returns the kind of input with which the console's editor shows a value of type t.
 func kindOf(t reflect.Type) string {
 	switch t = indirect(t); {
 	case t == durationType:
 		return "duration"
-	case reflect.PointerTo(t).Implements(jsonUnmarshaler):
+	case reflect.PointerTo(t).Implements(jsonUnmarshaler): // It may accept any JSON.
 	case t.Kind() == reflect.String, hasUnmarshaler(t):
 		return "text"
 	case t.Kind() == reflect.Bool:
@@ -44,6 +45,7 @@ func kindOf(t reflect.Type) string {
 	return "json"
 }
 
+// Apply previews an edit, and saves it if edit.Save is set.
 func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Outcome, err error) {
 	s := e.store
 	base := s.current.Load()
@@ -53,13 +55,16 @@ func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Ou
 	if edit.Version != versionText(base.Version) {
 		return out, inspect.ErrConflict
 	}
+
 	values, changes, err := s.schema.parseEdit(reflect.ValueOf(base.values).Elem(), edit)
 	out.Changes = changes
-	if err != nil || len(changes) == 0 { // a Save of no change copies the whole file
+	if err != nil || len(changes) == 0 { // A Save without a change would copy the whole file.
 		return out, err
 	}
+
 	assign := func(c *T) error {
-		if s.current.Load() != base { // a reload keeps the version
+		// A reload changes the values but keeps the version, so SaveOptions.If does not notice it.
+		if s.current.Load() != base {
 			return ErrConflict
 		}
 		for set, value := range values {
@@ -67,13 +72,18 @@ func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Ou
 		}
 		return nil
 	}
+
 	next, err := e.dryRun(ctx, base, assign)
 	if err == nil && s.readOnly(next) {
 		out.Warning = "This change makes the configuration read only. To undo it, edit the file on every node."
 	}
+
 	if err == nil && edit.Save {
 		err = s.Save(ctx, assign, &SaveOptions{If: &base.Version})
 		now := s.current.Load()
+
+		// If the edit is in effect here and only the responses of some peers are missing, it counts
+		// as saved.
 		_, partial := errors.AsType[*cluster.PeersError](err)
 		if partial && now != base && now.Version.By == next.Version.By && now.Version.Number == next.Version.Number {
 			out.Warning = "Some nodes have not confirmed the change, and catch up later: " + hideSecrets(values, err.Error())
@@ -81,6 +91,7 @@ func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Ou
 		}
 		out.Saved = err == nil
 	}
+
 	switch {
 	case errors.Is(err, ErrConflict), errors.Is(err, errRetry):
 		return out, inspect.ErrConflict
@@ -101,14 +112,17 @@ func (e editor[T]) dryRun(ctx context.Context, base *state[T], fn func(*T) error
 	if err == nil {
 		err = s.dryRun(ctx, next)
 	}
+
 	n := s.node.Load()
 	if err != nil || n == nil {
 		return next, err
 	}
+
 	defer serving.Of(n).WarnIfNotRun()()
 	if err := settled.Wait(ctx, n); err != nil {
 		return nil, err
 	}
+
 	next.history = base.successor(n.ID(), s.changed(base, next))
 	return next, s.prepare(ctx, n, update{history: next.history, Document: s.schema.withoutLocal(doc)})
 }
@@ -120,6 +134,9 @@ func hideSecrets(values map[*setting]reflect.Value, text string) string {
 	for set, value := range values {
 		secrets = secretsIn(secrets, tree(marshal(value.Interface())), set.typ, set.secret)
 	}
+
+	// The longest come first, because one secret may contain another. An error may also have quoted
+	// a secret with %q, which escapes it.
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 	var pairs []string
 	for _, secret := range secrets {
@@ -149,14 +166,18 @@ func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*sett
 			errs = append(errs, errSetTwice(set.name))
 		}
 		seen[set] = true
+
 		old := set.of(current)
 		change := inspect.Change{Name: set.name, Old: edit.Redact(displayValue(set.masked(old))), Restart: set.restart}
+
+		// The value may have changed since the preview, which the operator has approved.
 		if previewed, ok := edit.Old[set.name]; ok && previewed != change.Old {
 			return nil, nil, inspect.ErrConflict
 		}
 		if edit.Values[name] == change.Old {
 			continue
 		}
+
 		value, err := set.parseEdited(edit.Values[name], old)
 		if err != nil {
 			errs = append(errs, err)
@@ -182,14 +203,16 @@ func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Val
 	case string(raw) == "null": // in the file, null would mean the default
 		return value, fmt.Errorf("%s is null: give %s", s.name, describeType(s.typ))
 	}
-	// Normalizing keeps conflicting keys from being lost in the tree. It cannot decode placeholders.
-	n := normalized(parseNode(raw), s.typ, s.name)
+	// Keys that are repeated with different values would be lost in the tree, so the text is
+	// normalized first. setting.normalize would also decode it, which fails for placeholders.
+	n := normalized(parseJSON(raw), s.typ, s.name)
 	raw = n.out
 	if len(n.conflicts) > 0 {
 		return value, errSetTwice("a key of " + s.name)
 	} else if n.unitless && string(raw) != string(marshal(old.Interface())) {
 		return value, errNoUnit(s.name)
 	}
+
 	restored, ok := restoreSecrets(tree(raw), s.masked(old), tree(marshal(old.Interface())))
 	if !ok {
 		return value, fmt.Errorf("%s has %s in a place whose secret is not known: enter the secret itself", s.name, secretSet)
@@ -203,6 +226,7 @@ func restoreSecrets(edited, shown, actual any) (_ any, ok bool) {
 	if reflect.DeepEqual(edited, shown) {
 		return actual, true
 	}
+
 	switch v := edited.(type) {
 	case string:
 		return v, !strings.Contains(v, secretSet) && v != secretUnset
@@ -235,12 +259,15 @@ func restoreSecrets(edited, shown, actual any) (_ any, ok bool) {
 // element is recognized if it is the only one that was changed in place, or if it is unchanged and
 // unique.
 func origins(edited, old []any) []int {
-	if len(old) == 0 { // Encoding the elements would be repeated at each level of a new value.
+	// Without old elements there is nothing to find. Encoding the edited ones would repeat that
+	// work at each level of a new value.
+	if len(old) == 0 {
 		return slices.Repeat([]int{-1}, len(edited))
 	}
+
 	found := make([]int, len(edited))
 	changed := 0
-	index := map[string]int{}
+	index := map[string]int{} // of each old element by its JSON; -1 if it is not unique
 	for i, element := range old {
 		text := string(marshal(element))
 		if _, repeated := index[text]; repeated {
@@ -249,11 +276,13 @@ func origins(edited, old []any) []int {
 			index[text] = i
 		}
 	}
+
 	for i, element := range edited {
 		if len(edited) != len(old) || !reflect.DeepEqual(element, old[i]) {
 			changed++
 		}
 	}
+
 	for i, element := range edited {
 		origin, unchanged := index[string(marshal(element))]
 		switch inPlace := len(edited) == len(old) && changed <= 1; {

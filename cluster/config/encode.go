@@ -47,6 +47,7 @@ func (s *setting) masked(v reflect.Value) any {
 	if s.secret {
 		return secretPlaceholder(v)
 	}
+
 	raw := marshal(v.Interface())
 	if !s.hasSecret {
 		return tree(raw)
@@ -73,6 +74,7 @@ func mask(v any, t reflect.Type) any {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	switch x := v.(type) {
 	case []any:
 		if t.Kind() == reflect.Slice || t.Kind() == reflect.Array {
@@ -93,6 +95,7 @@ func mask(v any, t reflect.Type) any {
 	return v
 }
 
+// maskStruct is mask for the object x, which is the tree of a struct of type t.
 func maskStruct(x map[string]any, t reflect.Type) {
 	for f := range t.Fields() {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -100,6 +103,7 @@ func maskStruct(x map[string]any, t reflect.Type) {
 			maskStruct(x, f.Type)
 			continue
 		}
+
 		if name == "" {
 			name = f.Name
 		}
@@ -107,6 +111,7 @@ func maskStruct(x map[string]any, t reflect.Type) {
 		if !ok {
 			continue
 		}
+
 		if m, _ := (tagOptions{}).with(f.Tag.Get("nines"), ""); m.secret {
 			x[name] = secretSet
 			if isEmpty(value) {
@@ -148,17 +153,19 @@ type fingerprint struct {
 func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 	p := fingerprint{sections: map[string]string{}, secrets: map[string][]byte{}}
 	all := map[string]any{}
-	hidden := map[string]map[string]any{}
+	hidden := map[string]map[string]any{} // the settings with secrets, unmasked, by section
 	for _, s := range sc.settings {
 		if s.local || (s.omitzero && (s.of(v).IsZero() || s.unused(v))) {
 			continue
 		}
+
 		section, _ := all[s.section].(map[string]any)
 		if section == nil {
 			section = map[string]any{}
 			all[s.section] = section
 		}
 		section[s.name] = s.masked(s.of(v))
+
 		if s.hasSecret {
 			if hidden[s.section] == nil {
 				hidden[s.section] = map[string]any{}
@@ -166,6 +173,7 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 			hidden[s.section][s.name] = tree(marshal(s.of(v).Interface()))
 		}
 	}
+
 	for name, section := range all {
 		p.sections[name] = digest(marshal(section))
 	}
@@ -228,6 +236,7 @@ func (sc *schema) renderGroup(b *bytes.Buffer, g *group, path []string, d *docum
 		b.WriteByte(':')
 		b.Write(value)
 	}
+
 	for _, m := range g.fields {
 		if m.setting != nil {
 			if raw, ok := d.Values[m.setting.name]; ok {
@@ -235,6 +244,7 @@ func (sc *schema) renderGroup(b *bytes.Buffer, g *group, path []string, d *docum
 			}
 			continue
 		}
+
 		here := append(append([]string(nil), path...), m.name)
 		if sc.sets(d, m.group, here) {
 			var sub bytes.Buffer
@@ -242,6 +252,7 @@ func (sc *schema) renderGroup(b *bytes.Buffer, g *group, path []string, d *docum
 			put(m.name, sub.Bytes())
 		}
 	}
+
 	for _, e := range d.Extras {
 		if len(e.Path) == len(path)+1 && equalFold(e.Path[:len(path)], path) && !d.replaces(e) {
 			put(e.Path[len(path)], e.Value)

@@ -38,13 +38,20 @@ func (sc *schema) parseEnvironment(vars map[string]string, accept accepts) (*env
 	e := &environment{values: map[string]json.RawMessage{}, accepted: map[string]json.RawMessage{}}
 	known := sortedKeys(sc.byEnv)
 	var errs []error
-	for _, name := range sortedKeys(vars) { // X precedes X_FILE
+
+	// The order is sorted, so X is known by the time that X_FILE conflicts with it.
+	for _, name := range sortedKeys(vars) {
 		text, direct, viaFile := vars[name], sc.byEnv[name], sc.byEnv[strings.TrimSuffix(name, fileSuffix)]
+
 		var err error
 		switch {
 		case direct != nil:
 			var raw json.RawMessage
 			raw, err = direct.fromText(text, "environment variable "+name)
+
+			// A variable of Kubernetes can have the name of a setting, such as APP_PORT. It is
+			// ignored if it is no valid value of that setting, or if another variable of its
+			// Service shows where it comes from.
 			if isServiceLink(name, text) && (err != nil || hasService(vars, name)) {
 				e.shadowed = append(e.shadowed, name)
 				continue
@@ -102,6 +109,7 @@ func (f valueFile) read() (json.RawMessage, error) {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}
+
 	text := trailingLines.ReplaceAllString(string(data), "")
 	switch {
 	case err != nil:
@@ -117,6 +125,7 @@ func (f valueFile) read() (json.RawMessage, error) {
 // fromText converts the text of a variable to JSON. Errors begin with source.
 func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 	t, trimmed := indirect(s.typ), strings.TrimSpace(text)
+
 	var v any
 	var err error
 	switch {
@@ -142,16 +151,19 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 		}
 		v = json.RawMessage(text)
 	}
+
 	var raw json.RawMessage
 	var unitless bool
 	if err == nil {
 		raw, err = json.Marshal(v)
 	}
 	if err == nil {
-		if raw, unitless, err = s.normalize(parseNode(raw)); err != nil && (raw[0] == '{' || raw[0] == '[') {
+		// For an object or a list, the error of normalize is more exact than those below.
+		if raw, unitless, err = s.normalize(parseJSON(raw)); err != nil && (raw[0] == '{' || raw[0] == '[') {
 			return nil, fmt.Errorf("%s: %w", source, err)
 		}
 	}
+
 	switch {
 	case err != nil && s.hasSecret:
 		return nil, fmt.Errorf("%s is not of the right form: give %s", source, describeType(s.typ))
@@ -175,6 +187,8 @@ var (
 func splitList(text string) ([]string, error) {
 	list := []string{}
 	for line := range strings.Lines(text) {
+		// A line is a data source if it has at least two of PostgreSQL's keywords. A repeated
+		// keyword or other text means that the line has more than one element.
 		seen := map[string]bool{}
 		repeated := false
 		for _, pair := range keywordPair.FindAllStringSubmatch(line, -1) {
@@ -182,6 +196,7 @@ func splitList(text string) ([]string, error) {
 				repeated, seen[key] = repeated || seen[key], true
 			}
 		}
+
 		switch {
 		case len(seen) < 2 && commaSeparated.MatchString(line):
 			return nil, errors.New("separate the elements with spaces, not commas, or write a JSON list")

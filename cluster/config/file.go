@@ -39,9 +39,12 @@ func readLimited(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
+	// A regular file is refused without being read. The limit below covers a stream.
 	if info, err := f.Stat(); err == nil && info.Size() > int64(maxFileSize) {
 		return nil, errTooLarge
 	}
+
 	data, err := io.ReadAll(io.LimitReader(f, int64(maxFileSize)+1))
 	if len(data) > maxFileSize {
 		return nil, errTooLarge
@@ -124,6 +127,7 @@ func replace(target string, text []byte, mode fs.FileMode) (err error) {
 			_ = os.Remove(f.Name())
 		}
 	}()
+
 	if err = f.Chmod(mode); err != nil {
 		return err
 	}
@@ -136,12 +140,15 @@ func replace(target string, text []byte, mode fs.FileMode) (err error) {
 	if err = f.Close(); err != nil {
 		return err
 	}
+
+	// The rename fails with EBUSY if target is a mount point.
 	if err = os.Rename(f.Name(), target); errors.Is(err, syscall.EBUSY) {
 		_ = os.Remove(f.Name())
 		return overwrite(target, text)
 	} else if err != nil {
 		return err
 	}
+
 	if d, err := os.Open(dir); err == nil { // not every file system can sync a directory
 		_ = d.Sync()
 		_ = d.Close()
@@ -156,10 +163,12 @@ func overwrite(path string, text []byte) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
+
 	// The padding keeps the file valid JSON until it is truncated.
 	padding := bytes.Repeat([]byte(" "), max(0, int(info.Size())-len(text)))
 	if _, err := f.Write(slices.Concat(text, padding)); err != nil {
@@ -177,10 +186,12 @@ func writable(path string, text []byte) error {
 		return err
 	}
 	defer os.Remove(f.Name()) // until then it takes the space that the Save will need
+
 	_, err = f.Write(text)
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	return errors.Join(rewrite(target), rewrite(target+previousSuffix), rewrite(path+versionSuffix))
 }
 
@@ -195,6 +206,7 @@ func rewrite(path string) error {
 		}
 		return errors.Join(f.Close(), os.Remove(f.Name()))
 	}
+
 	text, err := readLimited(path)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func checkDepth(text []byte, depth int) error {
 			inString = !inString
 		case inString:
 			if c == '\\' {
-				i++
+				i++ // Skip the escaped character, which may be a quote.
 			}
 		case c == '}' || c == ']':
 			depth--
@@ -48,8 +48,8 @@ func checkValueDepth(name string, value []byte) error {
 	return nil
 }
 
-// checkFileDepth is checkDepth for a file. Earlier releases have no limit, so a file that one of
-// them has saved is exempt. It is recognized by its version and its indentation.
+// checkFileDepth is checkDepth for a file. Releases before 0.1.2 have no limit, so a file that one
+// of them has saved is exempt. It is recognized by its version and its indentation.
 func checkFileDepth(text []byte, saved Version) error {
 	if saved.Number > 0 && bytes.Contains(text, []byte("\n"+strings.Repeat(indent, maxDepth))) {
 		return nil

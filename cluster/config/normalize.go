@@ -24,7 +24,7 @@ func errNoUnit(name string) error {
 // normalize converts a value as people write it to the form that is saved and sent to peers, in
 // which keys are unique and durations are numbers of nanoseconds. unitless reports that a duration
 // was a bare number below a millisecond, which was probably meant in another unit.
-func (s *setting) normalize(value node) (_ json.RawMessage, unitless bool, err error) {
+func (s *setting) normalize(value jsonValue) (_ json.RawMessage, unitless bool, err error) {
 	n := normalized(value, s.typ, s.name)
 	var errs []error
 	for _, name := range n.conflicts {
@@ -49,7 +49,7 @@ type normalizer struct {
 
 // normalized normalizes the value of a name with type t. It leaves values of the wrong type for
 // decode to report.
-func normalized(value node, t reflect.Type, name string) *normalizer {
+func normalized(value jsonValue, t reflect.Type, name string) *normalizer {
 	n := new(normalizer)
 	n.walk(value, t, shorten(name))
 	return n
@@ -58,13 +58,14 @@ func normalized(value node, t reflect.Type, name string) *normalizer {
 var anyType = reflect.TypeFor[any]()
 
 // walk appends a value to n.out. step is the last part of the value's name.
-func (n *normalizer) walk(value node, t reflect.Type, step string) {
+func (n *normalizer) walk(value jsonValue, t reflect.Type, step string) {
 	n.path = append(n.path, step)
 	defer func() { n.path = n.path[:len(n.path)-1] }()
+
 	raw := value.raw
 	t = indirect(t)
 	switch {
-	case hasUnmarshaler(t):
+	case hasUnmarshaler(t): // The type defines its own format, so the value stays as it is.
 	case t == durationType:
 		if text, ok := tree(raw).(string); ok {
 			if d, err := time.ParseDuration(strings.TrimSpace(text)); err == nil {
@@ -80,13 +81,14 @@ func (n *normalizer) walk(value node, t reflect.Type, step string) {
 		n.walkObject(value, t)
 		return
 	}
+
 	if len(n.path) > 1 && (raw[0] == '[' || value.isObject()) {
 		raw = marshal(raw) // without white space, like the value around it
 	}
 	n.out = append(n.out, raw...)
 }
 
-func (n *normalizer) walkArray(array node, t reflect.Type) {
+func (n *normalizer) walkArray(array jsonValue, t reflect.Type) {
 	_, elem := child(t, "")
 	n.out = append(n.out, '[')
 	for i, e := range array.children {
@@ -98,7 +100,7 @@ func (n *normalizer) walkArray(array node, t reflect.Type) {
 	n.out = append(n.out, ']')
 }
 
-func (n *normalizer) walkObject(object node, t reflect.Type) {
+func (n *normalizer) walkObject(object jsonValue, t reflect.Type) {
 	fields, conflicts := object.fields(func(key string) string {
 		key, _ = child(t, key)
 		return key
@@ -106,6 +108,7 @@ func (n *normalizer) walkObject(object node, t reflect.Type) {
 	for _, key := range conflicts[:min(len(conflicts), maxDetails-len(n.conflicts))] {
 		n.conflicts = append(n.conflicts, strings.Join(n.path, "")+"."+shorten(key))
 	}
+
 	n.out = append(n.out, '{')
 	for i, f := range fields {
 		if i > 0 {
@@ -124,6 +127,8 @@ func child(t reflect.Type, key string) (string, reflect.Type) {
 	case reflect.Map, reflect.Slice, reflect.Array:
 		return key, t.Elem()
 	case reflect.Struct:
+		// As in encoding/json, an exact match of the name is preferred. Otherwise the first field
+		// that matches without regard to case is used.
 		found := key
 		typ := anyType
 		for _, f := range slices.Backward(reflect.VisibleFields(t)) {
@@ -132,6 +137,7 @@ func child(t reflect.Type, key string) (string, reflect.Type) {
 			if !f.IsExported() || !strings.EqualFold(name, key) {
 				continue
 			}
+
 			found = name
 			typ = f.Type
 			if strings.Contains(options, "string") {

@@ -40,8 +40,8 @@ func FuzzSyntax(f *testing.F) {
 			return
 		}
 		repeats := false
-		var depth func(n node) int
-		depth = func(n node) (deepest int) {
+		var depth func(n jsonValue) int
+		depth = func(n jsonValue) (deepest int) {
 			require.True(t, json.Valid(n.raw), "%q", n.raw)
 			for _, c := range n.children {
 				deepest = max(deepest, depth(c))
@@ -54,7 +54,7 @@ func FuzzSyntax(f *testing.F) {
 			}
 			return deepest
 		}
-		root := parseNode([]byte(text))
+		root := parseJSON([]byte(text))
 		levels := depth(root)
 		require.NoError(t, checkDepth([]byte(text), maxDepth-levels))
 		require.Equal(t, levels > 0, checkDepth([]byte(text), maxDepth-levels+1) != nil)

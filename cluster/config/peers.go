@@ -37,6 +37,7 @@ func (s *Store[T]) Attach(n *cluster.Node) error {
 		return ErrClosed
 	default:
 	}
+
 	if n == nil {
 		return errors.New("config: Attach of a nil Node")
 	}
@@ -46,6 +47,7 @@ func (s *Store[T]) Attach(n *cluster.Node) error {
 	if !s.node.CompareAndSwap(nil, n) {
 		return errors.New("config: the Store has a Node already; open another Store for another Node")
 	}
+
 	stops := []func(){
 		cluster.HandleJSON(n, topicPrepare, func(ctx context.Context, _ string, in update) (Version, error) {
 			now := s.current.Load()
@@ -68,11 +70,14 @@ func (s *Store[T]) Attach(n *cluster.Node) error {
 		n.Judge(s.compareMember),
 		n.Notify(s.wake),
 	}
+
 	s.mu.Lock()
 	s.detach = stops
 	s.mu.Unlock()
 	s.publishTags()
 	wake.Send(s.wake)
+
+	// publishTags only logs its failures, so the tag is read back.
 	if n.Tag(n.ID(), tagHash) == "" {
 		return errors.New("config: cannot set tags: the Node has stopped or already has 16")
 	}
@@ -90,8 +95,8 @@ func (s *Store[T]) pull(ctx context.Context, n *cluster.Node, id string) error {
 }
 
 // requestAll sends out to all other live members concurrently. It returns their errors by ID, and
-// the ID of a member whose version wins over out, or "". In the prepare phase an equal version wins
-// too.
+// the ID of a member whose version wins over out, or "". In the prepare phase, when no member
+// should have out yet, an equal version wins too.
 func (s *Store[T]) requestAll(ctx context.Context, n *cluster.Node, topic string, out update) (failed map[string]error, newer string) {
 	failed = map[string]error{}
 	self := n.ID()
@@ -102,6 +107,7 @@ func (s *Store[T]) requestAll(ctx context.Context, n *cluster.Node, topic string
 		if id == self {
 			continue
 		}
+
 		wg.Go(func() {
 			version, err := s.requestMember(ctx, n, id, topic, out)
 			mu.Lock()
@@ -122,11 +128,15 @@ func (s *Store[T]) requestAll(ctx context.Context, n *cluster.Node, topic string
 // requestMember sends out to one member and returns the version in its response. It returns the
 // zero Version and no error if the member has gone, has no Store, or is declared failed meanwhile.
 func (s *Store[T]) requestMember(ctx context.Context, n *cluster.Node, id, topic string, out update) (Version, error) {
+	// The request must not wait for a member that is declared failed, so it watches the view. The
+	// first signal covers a failure before the call of Notify.
 	changed := make(chan struct{}, 1)
-	changed <- struct{}{} // it may have failed before Notify was called
+	changed <- struct{}{}
 	defer n.Notify(changed)()
+
 	requestCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type response struct {
 		v   Version
 		err error
@@ -138,6 +148,7 @@ func (s *Store[T]) requestMember(ctx context.Context, n *cluster.Node, id, topic
 		done <- response{v, err}
 	})
 	defer wg.Wait()
+
 	for {
 		select {
 		case a := <-done:

@@ -22,6 +22,7 @@ func (s *Store[T]) reload(ctx context.Context, force bool) error {
 		return err
 	}
 	defer s.unlockWrites()
+
 	now := s.current.Load()
 	st, err := s.reread(now)
 	if err == nil && !force && s.sameSource(now, st) {
@@ -32,6 +33,7 @@ func (s *Store[T]) reload(ctx context.Context, force bool) error {
 		}
 		return nil
 	}
+
 	s.counts.reloads.Add(1)
 	if err != nil {
 		return s.recordFailure("reload", err)
@@ -40,20 +42,25 @@ func (s *Store[T]) reload(ctx context.Context, force bool) error {
 	return nil
 }
 
+// reread builds a state from the current contents of the files. It installs nothing.
 func (s *Store[T]) reread(now *state[T]) (*state[T], error) {
 	env, envErr := s.env.load()
 	doc, saved, err := s.read()
 	if err := joinSourceErrors(err, envErr); err != nil {
 		return nil, err
 	}
+
+	// The version never decreases, even if the version file is missing or outdated.
 	if now.Version.Compare(saved.Version) > 0 {
 		saved.history = now.history
 	}
+
 	source := fmt.Sprintf("file %q", s.cfg.Path)
 	if s.cfg.Path == "" {
 		doc = now.doc
 		source = "reload"
 	}
+
 	st, err := s.build(doc, env, saved.history)
 	if err != nil {
 		return nil, fmt.Errorf("config: %s: %w", source, err)
@@ -76,8 +83,10 @@ func (s *Store[T]) watchFiles(ctx context.Context) {
 	for _, f := range s.env.files {
 		paths = append(paths, f.path)
 	}
+
 	tick := time.NewTicker(s.cfg.WatchInterval)
 	defer tick.Stop()
+
 	previous := ""
 	pending := false
 	for {
@@ -91,6 +100,7 @@ func (s *Store[T]) watchFiles(ctx context.Context) {
 			}
 		}
 		previous = current
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

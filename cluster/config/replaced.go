@@ -20,6 +20,7 @@ func (s *Store[T]) findReplaced(own, adopted *state[T]) replacements {
 	if len(s.schema.withoutLocal(own.doc).Values) == 0 {
 		return nil
 	}
+
 	found := replacements{}
 	for _, name := range s.changed(own, adopted) {
 		key := strings.ToLower(name)
@@ -31,12 +32,13 @@ func (s *Store[T]) findReplaced(own, adopted *state[T]) replacements {
 	return found
 }
 
-// stillReplaced returns the replacements of the version since that remain to be reported in st.
-// A change of the setting settles one, and a Save of the whole file settles all.
+// stillReplaced returns the replacements in old, which belong to the version since, that remain to
+// be reported in st. A change of the setting settles one, and a Save of the whole file settles all.
 func (s *Store[T]) stillReplaced(old replacements, since Version, st *state[T]) replacements {
 	if st.changes()[wholeFile] > since.Number {
 		return nil
 	}
+
 	left := replacements{}
 	for name, adopted := range old {
 		if st.Changes[strings.ToLower(name)] <= since.Number && s.valueDigest(st, name) == adopted {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	pollInterval = 5 * time.Second
-	retryAfter   = 30 * time.Second
+	pollInterval = 5 * time.Second  // of Run's periodic work
+	retryAfter   = 30 * time.Second // until a failed change is tried or tested again
 	pullTimeout  = 10 * time.Second
 )
 
@@ -28,6 +28,7 @@ func (s *Store[T]) Run(ctx context.Context) error {
 	}
 	defer s.life.Finish()
 	defer s.close()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -36,7 +37,8 @@ func (s *Store[T]) Run(ctx context.Context) error {
 		wg.Go(func() { s.watchFiles(ctx) })
 	}
 	defer wg.Wait()
-	defer cancel()
+	defer cancel() // ends the goroutines before the wait for them
+
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
@@ -50,6 +52,7 @@ func (s *Store[T]) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		if n := s.node.Load(); n != nil {
 			s.catchUp(ctx, n)
 		}
@@ -63,6 +66,7 @@ func (s *Store[T]) Shutdown(ctx context.Context) error {
 	return s.life.Stop(ctx)
 }
 
+// close makes the methods return ErrClosed, and detaches the Store from its Node.
 func (s *Store[T]) close() {
 	s.endOnce.Do(func() {
 		close(s.ended)
@@ -82,6 +86,7 @@ func (s *Store[T]) runOnChange(ctx context.Context) {
 		s.mu.Lock()
 		watchers := s.watchers
 		s.mu.Unlock()
+
 		for _, w := range watchers {
 			if w.last != now { // only this goroutine changes it
 				old := w.last
@@ -89,6 +94,7 @@ func (s *Store[T]) runOnChange(ctx context.Context) {
 				w.fn(old.values, now.values)
 			}
 		}
+
 		select {
 		case <-now.next:
 		case <-ctx.Done():
@@ -121,12 +127,14 @@ func (s *Store[T]) catchUp(ctx context.Context, n *cluster.Node) {
 	if from == "" {
 		return
 	}
+
 	s.mu.Lock()
 	wait := s.failedVersion == best && time.Now().Before(s.retryAt)
 	s.mu.Unlock()
 	if wait {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
 	defer cancel()
 	if err := s.pull(ctx, n, from); err != nil {

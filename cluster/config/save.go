@@ -44,12 +44,14 @@ func (s *Store[T]) Save(ctx context.Context, fn func(c *T) error, opts *SaveOpti
 		return ErrClosed
 	default:
 	}
+
 	if n := s.node.Load(); n != nil {
 		defer serving.Of(n).WarnIfNotRun()()
 		if err := settled.Wait(ctx, n); err != nil {
 			return fmt.Errorf("config: save: %w", err)
 		}
 	}
+
 	for i := range saveAttempts {
 		err := s.trySave(ctx, fn, opts)
 		if !errors.Is(err, errRetry) {
@@ -58,6 +60,7 @@ func (s *Store[T]) Save(ctx context.Context, fn func(c *T) error, opts *SaveOpti
 			}
 			return err
 		}
+
 		if opts != nil && opts.If != nil {
 			return ErrConflict
 		}
@@ -80,10 +83,12 @@ func (s *Store[T]) trySave(ctx context.Context, fn func(c *T) error, opts *SaveO
 	if opts != nil && opts.If != nil && base.Version != *opts.If {
 		return ErrConflict
 	}
+
 	doc, err := s.applyEdit(base, fn)
 	if err != nil {
 		return err
 	}
+
 	n := s.node.Load()
 	by := "alone"
 	if n != nil {
@@ -95,19 +100,27 @@ func (s *Store[T]) trySave(ctx context.Context, fn func(c *T) error, opts *SaveO
 	}
 	st.history = base.successor(by, s.schema.toCopy(s.changed(base, st)))
 	st.replaced = s.stillReplaced(base.replaced, base.Version, st)
+
 	if err := s.dryRun(ctx, st); err != nil {
 		return s.recordFailure("save", err)
 	}
+
+	// In the first phase, no node changes anything.
 	out := update{history: st.history, Document: s.schema.withoutLocal(doc)}
 	if n != nil {
 		if err := s.prepare(ctx, n, out); err != nil {
 			return err
 		}
 	}
+
+	// The second phase begins with this node.
 	if err := s.commit(ctx, base, st); err != nil || n == nil {
 		return err
 	}
 	failed, newer := s.requestAll(ctx, n, topicApply, out)
+
+	// A concurrent Save may have won on another node. This Save has then succeeded only if that
+	// version was built on it.
 	if newer != "" {
 		if err := s.pull(ctx, n, newer); err != nil {
 			return fmt.Errorf("config: save: %w", err)
@@ -116,6 +129,7 @@ func (s *Store[T]) trySave(ctx context.Context, fn func(c *T) error, opts *SaveO
 	if !s.current.Load().includes(st.Version) {
 		return errRetry // a concurrent Save has replaced this version
 	}
+
 	if len(failed) > 0 {
 		return &cluster.PeersError{Failed: failed}
 	}
@@ -128,6 +142,7 @@ func (s *Store[T]) prepare(ctx context.Context, n *cluster.Node, out update) err
 	failed, newer := s.requestAll(ctx, n, topicPrepare, out)
 	var errs []error
 	for id, err := range failed {
+		// A RemoteError is the member's refusal, and has only the text of its error.
 		var re *cluster.RemoteError
 		if !errors.As(err, &re) {
 			return &cluster.PeersError{Failed: failed} // the member's verdict is unknown
@@ -141,6 +156,7 @@ func (s *Store[T]) prepare(ctx context.Context, n *cluster.Node, out update) err
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
+
 	if newer == "" {
 		return nil
 	}
@@ -156,9 +172,11 @@ func (s *Store[T]) commit(ctx context.Context, base, st *state[T]) error {
 		return err
 	}
 	defer s.unlockWrites()
+
 	if s.current.Load() != base {
 		return errRetry
 	}
+
 	if err := s.write(st); err != nil {
 		return s.recordFailure("save", err)
 	}
@@ -207,16 +225,20 @@ func (s *Store[T]) applyEdit(base *state[T], fn func(c *T) error) (*document, er
 	copied := new(T)
 	*copied = *base.values
 	now, before := reflect.ValueOf(copied).Elem(), reflect.ValueOf(base.values).Elem()
-	for _, set := range s.schema.settings { // copy deeply, so that fn cannot modify base
+
+	// Slices, maps and pointers are copied through JSON, so that fn cannot modify base.
+	for _, set := range s.schema.settings {
 		value, err := set.decode(marshal(set.of(before).Interface()))
 		if err != nil {
 			return nil, fmt.Errorf("config: save: %w", err)
 		}
 		set.of(now).Set(value)
 	}
+
 	if err := fn(copied); err != nil {
 		return nil, err
 	}
+
 	doc := base.doc.clone()
 	var errs []error
 	for _, set := range s.schema.settings {

@@ -26,11 +26,11 @@ type group struct {
 	path    string // "Section.Part"
 	local   bool
 	lenient bool
-	fields  []member
+	fields  []groupField
 }
 
-// member is a field of a group. Exactly one of group and setting is set.
-type member struct {
+// groupField is a field of a group. Exactly one of group and setting is set.
+type groupField struct {
 	name    string
 	group   *group
 	setting *setting
@@ -41,7 +41,7 @@ type setting struct {
 	name    string // "SqlSettings.DataSource"
 	section string
 	env     string
-	index   []int
+	index   []int // of its field in T, for reflect.Value.FieldByIndex
 	typ     reflect.Type
 	tagOptions
 	hasSecret bool // the setting, or a field inside it, is secret
@@ -50,6 +50,7 @@ type setting struct {
 // tagOptions are the options of a `nines` struct tag. Nested fields inherit them.
 type tagOptions struct{ secret, local, restart, omitzero, lenient bool }
 
+// with returns m with the options of a tag added. where names the field in an error.
 func (m tagOptions) with(tag, where string) (tagOptions, error) {
 	for word := range strings.SplitSeq(tag, ",") {
 		switch word = strings.TrimSpace(word); word {
@@ -78,6 +79,7 @@ func newSchema(t reflect.Type, prefix string) (*schema, error) {
 	if t.Kind() != reflect.Struct {
 		return nil, fmt.Errorf("config: %s is not a struct; declare one with a field for each section", t)
 	}
+
 	var errs []error
 	sc.root = sc.walk(t, nil, "", "", tagOptions{}, prefix, &errs)
 	for _, m := range sc.root.fields {
@@ -86,15 +88,19 @@ func newSchema(t reflect.Type, prefix string) (*schema, error) {
 	return sc, errors.Join(errs...)
 }
 
+// walk returns the group for the struct type t, and adds its settings to sc. index and path locate
+// the struct in T, above has the options that its fields inherit, and prefix is Config.EnvPrefix.
 func (sc *schema) walk(t reflect.Type, index []int, path, section string, above tagOptions, prefix string, errs *[]error) *group {
 	g := &group{path: path, local: above.local, lenient: above.lenient}
 	if i := strings.LastIndexByte(path, '.'); path != "" {
 		g.name = path[i+1:]
 	}
+
 	for f := range t.Fields() {
 		if !f.IsExported() {
 			continue
 		}
+
 		at := append(append([]int(nil), index...), f.Index...)
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if name == "-" && options == "" {
@@ -104,6 +110,7 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 			g.fields = append(g.fields, sc.walk(f.Type, at, path, section, above, prefix, errs).fields...)
 			continue
 		}
+
 		if name == "" {
 			name = f.Name
 		}
@@ -112,15 +119,18 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 		if err != nil {
 			*errs = append(*errs, err)
 		}
+
 		in := section
 		if in == "" {
 			in = name
 		}
+
 		if isGroup(f.Type) {
 			sub := sc.walk(f.Type, at, full, in, m, prefix, errs)
-			g.fields = append(g.fields, member{name: name, group: sub})
+			g.fields = append(g.fields, groupField{name: name, group: sub})
 			continue
 		}
+
 		s := &setting{name: full, section: in, index: at, typ: f.Type, tagOptions: m, hasSecret: m.secret || containsSecret(f.Type, nil)}
 		if prefix != "" {
 			s.env = prefix + strings.ToUpper(strings.ReplaceAll(full, ".", "_"))
@@ -129,6 +139,7 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 			}
 			sc.byEnv[s.env] = s
 		}
+
 		if other := sc.byName[strings.ToLower(full)]; other != nil {
 			*errs = append(*errs, fmt.Errorf("config: %s and %s differ only in case; rename one", other.name, s.name))
 		}
@@ -136,9 +147,10 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 		case reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 			*errs = append(*errs, fmt.Errorf("config: %s is a %s, which JSON cannot hold; exclude it with json:\"-\"", full, f.Type))
 		}
+
 		sc.byName[strings.ToLower(full)] = s
 		sc.settings = append(sc.settings, s)
-		g.fields = append(g.fields, member{name: name, setting: s})
+		g.fields = append(g.fields, groupField{name: name, setting: s})
 	}
 	return g
 }
@@ -165,6 +177,7 @@ func containsSecret(t reflect.Type, seen []reflect.Type) bool {
 		return false
 	}
 	seen = append(seen, t)
+
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
 		return containsSecret(t.Elem(), seen)
@@ -181,10 +194,11 @@ func containsSecret(t reflect.Type, seen []reflect.Type) bool {
 	return false
 }
 
+// of returns the setting's field in v, which is a value of the configuration type.
 func (s *setting) of(v reflect.Value) reflect.Value { return v.FieldByIndex(s.index) }
 
-// find returns the member called name. It prefers an exact match, and otherwise ignores case.
-func (g *group) find(name string) (member, bool) {
+// find returns the field called name. It prefers an exact match, and otherwise ignores case.
+func (g *group) find(name string) (groupField, bool) {
 	for _, m := range g.fields {
 		if m.name == name {
 			return m, true
@@ -195,7 +209,7 @@ func (g *group) find(name string) (member, bool) {
 			return m, true
 		}
 	}
-	return member{}, false
+	return groupField{}, false
 }
 
 func (g *group) names() []string {

@@ -44,6 +44,7 @@ const (
 func (s *Store[T]) Settings() []Setting {
 	st := s.current.Load()
 	v, opened := reflect.ValueOf(st.values).Elem(), reflect.ValueOf(s.initial.values).Elem()
+
 	list := make([]Setting, 0, len(s.schema.settings))
 	for _, set := range s.schema.settings {
 		out := Setting{
@@ -57,6 +58,7 @@ func (s *Store[T]) Settings() []Setting {
 			Pending: set.restart && !set.same(v, opened),
 		}
 		out.Value = displayValue(set.masked(set.of(v)))
+
 		file, inFile := st.doc.Values[set.name]
 		if inFile {
 			out.Source = SourceFile
@@ -110,6 +112,7 @@ func secretsIn(found []string, v any, t reflect.Type, secret bool) []string {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	switch x := v.(type) {
 	case string:
 		if secret && x != "" {
@@ -151,7 +154,7 @@ func displayValue(v any) string {
 
 // failure records a change that could not be applied on this node, for Check.
 type failure struct {
-	verb string
+	verb string // "save", "reload", or a phrase for a peer's version
 	err  error
 	at   time.Time
 
@@ -176,6 +179,7 @@ func (s *Store[T]) retest(ctx context.Context) {
 		return
 	}
 	f.tested = time.Now()
+
 	cured := false
 	now := s.current.Load()
 	switch f.verb {
@@ -187,12 +191,13 @@ func (s *Store[T]) retest(ctx context.Context) {
 			cured = err == nil && s.sameSource(now, st)
 			s.unlockWrites()
 		}
-	default: // catchUp tries a peer's version again, but only while a member has it
+	default: // A peer's version. catchUp tries it again, but only while a member has it.
 		if n := s.node.Load(); n != nil && time.Since(f.at) >= retryAfter {
 			_, from := newestAfter(n, now.Version)
 			cured = from == ""
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if cured && s.failure == f {
@@ -245,6 +250,7 @@ func (s *Store[T]) Stats() Stats {
 	}
 }
 
+// pending returns the restart settings whose values in st differ from those at Open.
 func (s *Store[T]) pending(st *state[T]) []string {
 	var names []string
 	v, opened := reflect.ValueOf(st.values).Elem(), reflect.ValueOf(s.initial.values).Elem()
@@ -266,6 +272,7 @@ func (s *Store[T]) Check(context.Context) error {
 		return ErrClosed
 	default:
 	}
+
 	s.mu.Lock()
 	t := s.failure
 	s.mu.Unlock()
@@ -274,12 +281,14 @@ func (s *Store[T]) Check(context.Context) error {
 		text := fmt.Sprintf("config: could not %s at %s, version %s remains in effect: %v", t.verb, t.at.Format(time.TimeOnly), st.Version, t.err)
 		return health.Warning(health.Describe(text, t.err), "correct the error and reload, or save again")
 	}
+
 	if n := s.node.Load(); n != nil && s.readOnly(st) {
 		if v, id := newestAfter(n, st.Version); id != "" {
 			err := fmt.Errorf("config: this node is read only and at version %s, %s at version %s", st.Version, nameOf(n, id), v)
 			return health.Warning(err, "copy the file of that node, with its .version, and reload")
 		}
 	}
+
 	var pending error
 	if names := s.pending(st); len(names) > 0 {
 		pending = errors.New("config: changed and not in use yet: " + strings.Join(names, ", "))

@@ -94,6 +94,7 @@ func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
@@ -105,17 +106,20 @@ func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 		writeLock: make(chan struct{}, 1),
 		wake:      make(chan struct{}, 1),
 	}
+
 	var envErr error
 	s.env, envErr = sc.parseEnvironment(cfg.overrides(), cfg.Accept)
 	if len(s.env.shadowed) > 0 {
 		s.log.Warn("ignoring Kubernetes service variables that have the names of settings",
 			"variables", s.env.shadowed, "remedy", "set enableServiceLinks: false in the pod")
 	}
+
 	env, filesErr := s.env.load()
 	doc, saved, err := s.read()
 	if err := joinSourceErrors(err, errors.Join(envErr, filesErr)); err != nil {
 		return nil, err
 	}
+
 	if s.initial, err = s.build(doc, env, saved.history); err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
@@ -124,6 +128,7 @@ func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 	return s, nil
 }
 
+// joinSourceErrors combines the errors of the file and of the environment under one "config:" prefix.
 func joinSourceErrors(file, env error) error {
 	switch {
 	case file == nil && env == nil:
@@ -141,6 +146,7 @@ func (s *Store[T]) read() (*document, versionFile, error) {
 	if s.cfg.Path == "" {
 		return &document{Values: map[string]json.RawMessage{}, blank: true}, versionFile{}, nil
 	}
+
 	text, err := readFile(s.cfg.Path)
 	if err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: file %q cannot be read: %w", s.cfg.Path, err)
@@ -149,6 +155,7 @@ func (s *Store[T]) read() (*document, versionFile, error) {
 	if err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: %w", err)
 	}
+
 	if err := checkFileDepth(text, saved.Version); err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
 	}
@@ -156,6 +163,7 @@ func (s *Store[T]) read() (*document, versionFile, error) {
 	if err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
 	}
+
 	if doc.blank {
 		if err := s.checkNothingLost(saved.Version); err != nil {
 			return nil, versionFile{}, err
@@ -167,15 +175,19 @@ func (s *Store[T]) read() (*document, versionFile, error) {
 	return doc, saved, nil
 }
 
-// checkUnits rejects durations such as 30, unless Save may have written them as nanoseconds.
+// checkUnits rejects a duration such as 30, which was probably not meant in nanoseconds. Save does
+// write durations as nanoseconds, so the value is accepted if Save may have written it.
 func (s *Store[T]) checkUnits(text []byte, doc *document, saved Version) error {
 	now := s.current.Load()
 	var errs []error
 	for _, name := range doc.unitless {
 		switch {
 		case now != nil && reflect.DeepEqual(tree(now.doc.Values[name]), tree(doc.Values[name])):
+		// The value is in effect already.
 		case now != nil && saved.Compare(now.Version) > 0,
 			now == nil && (saved.Number > 0 || bytes.Equal(text, s.schema.render(doc))):
+			// A reload has found a newer saved version. Or Open has found a file that has a version,
+			// or that is exactly as Save would write it.
 			s.log.Warn("a duration without a unit is read as nanoseconds", "setting", name)
 		default:
 			errs = append(errs, errNoUnit(name))
@@ -214,6 +226,7 @@ func (s *Store[T]) build(doc *document, env map[string]json.RawMessage, h histor
 			set.of(v).Set(value)
 		}
 	}
+
 	var err error
 	if s.cfg.Validate != nil {
 		err = s.cfg.Validate(values)
@@ -224,6 +237,7 @@ func (s *Store[T]) build(doc *document, env map[string]json.RawMessage, h histor
 	if err != nil {
 		return nil, err
 	}
+
 	return &state[T]{
 		values:      values,
 		doc:         doc,
@@ -278,6 +292,7 @@ func (s *Store[T]) Watch(ctx context.Context) iter.Seq[*T] {
 			if !yield(st.values) {
 				return
 			}
+
 			select {
 			case <-st.next:
 			case <-ctx.Done():
@@ -296,6 +311,7 @@ func (s *Store[T]) OnChange(fn func(old, new *T)) (stop func()) {
 	if fn == nil {
 		panic("config: OnChange of a nil func")
 	}
+
 	w := &watcher[T]{fn: fn}
 	s.mu.Lock()
 	w.last = s.current.Load()
@@ -315,6 +331,7 @@ func (s *Store[T]) lockWrites(ctx context.Context) error {
 		return ErrClosed
 	default:
 	}
+
 	select {
 	case s.writeLock <- struct{}{}:
 		return nil
@@ -332,6 +349,7 @@ func (s *Store[T]) install(st *state[T], why string) {
 	old := s.current.Load()
 	s.current.Store(st)
 	close(old.next)
+
 	s.clearFailure()
 	s.publishTags()
 	if changed := s.changed(old, st); len(changed) > 0 || st.Version != old.Version {

@@ -43,6 +43,7 @@ func (s *Store[T]) publishTags() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock() // held throughout, so that an older state cannot be published last
+
 	now := s.current.Load()
 	s.secretMACs = s.secretsTag(n, now.fingerprint)
 	for key, value := range map[string]string{
@@ -68,6 +69,7 @@ func parseHashTag(tag string) (v Version, hash string, ok bool) {
 	if len(f) != 3 {
 		return v, "", false
 	}
+
 	number, err := strconv.ParseUint(f[0], 10, 64)
 	if err != nil {
 		return v, "", false
@@ -130,6 +132,7 @@ func slotHash(slot []string, of func(name string) string) string {
 
 const secretMACLen = 8
 
+// secretsTag returns the value of tagSecrets. It has MACs under the cluster keys instead of hashes.
 func (s *Store[T]) secretsTag(n *cluster.Node, p fingerprint) string {
 	byKey := map[string]string{}
 	var order []string
@@ -138,6 +141,7 @@ func (s *Store[T]) secretsTag(n *cluster.Node, p fingerprint) string {
 		for _, name := range slot {
 			data = append(data, marshal([]string{name, string(p.secrets[name])})...)
 		}
+
 		for i, mac := range n.MAC("config secrets", data) {
 			if i == maxKeys {
 				break
@@ -148,6 +152,7 @@ func (s *Store[T]) secretsTag(n *cluster.Node, p fingerprint) string {
 			byKey[mac.KeyID] += base64.RawURLEncoding.EncodeToString(mac.MAC)[:secretMACLen]
 		}
 	}
+
 	for i, id := range order {
 		order[i] = id + ":" + byKey[id]
 	}
@@ -177,6 +182,7 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 	case cluster.FateLeft, cluster.FateDead, cluster.FateFailed:
 		return nil
 	}
+
 	now := s.current.Load()
 	version, hash, ok := parseHashTag(m.Tags[tagHash])
 	if !ok {
@@ -185,6 +191,7 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 	s.mu.Lock()
 	macs := s.secretMACs
 	s.mu.Unlock()
+
 	var differences []string
 	slots := assignSlots(sortedKeys(now.fingerprint.sections), maxSections)
 	own, theirs := sectionsTag(now.fingerprint), m.Tags[tagSections]
@@ -200,12 +207,14 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 			differences = append(differences, "some section") // the truncated hashes collide
 		}
 	}
+
 	if names := secretsDiffer(macs, m.Tags[tagSecrets], assignSlots(sortedKeys(now.fingerprint.secrets), maxSecrets)); sameNames && len(names) > 0 {
 		differences = append(differences, "the secrets of "+sectionsText(names))
 	}
 	if len(differences) == 0 {
 		return nil
 	}
+
 	name := m.Name
 	if name == "" {
 		name = m.ID
@@ -216,6 +225,9 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 		Text:   fmt.Sprintf("%s has another configuration than this node: %s differ%s", name, strings.Join(differences, " and "), verbSuffix(differences)),
 		Remedy: "copy the correct node's file to the others and reload, or save on that node without changes",
 	}
+
+	// A difference of versions is expected for a moment after a Save, and while a member that has
+	// just changed its state catches up.
 	if version != now.Version {
 		r.Text += fmt.Sprintf(" (version %s there, %s here)", version, now.Version)
 		if at := time.Now(); at.Sub(now.at) < catchUpGrace || at.Sub(m.Since) < catchUpGrace {

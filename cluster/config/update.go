@@ -54,6 +54,7 @@ func (s *Store[T]) mergeLocal(own, d *document) (*document, error) {
 	if err := d.checkDepth(); err != nil {
 		return nil, err
 	}
+
 	out := &document{Values: map[string]json.RawMessage{}}
 	var errs []error
 	accept := accepts(s.cfg.Accept)
@@ -70,12 +71,13 @@ func (s *Store[T]) mergeLocal(own, d *document) (*document, error) {
 			out.Values[set.name] = d.Values[name]
 		}
 	}
+
 	// A name that the sender only accepted may be a setting in this version of the program.
 	extras := &document{Values: map[string]json.RawMessage{}}
 	for _, e := range d.Extras {
 		switch name := strings.Join(e.Path, "."); {
 		case s.schema.has(e.Path):
-			s.schema.parseGroup(extras, s.schema.root, nil, parseNode(e.file()), accept, &errs)
+			s.schema.parseGroup(extras, s.schema.root, nil, parseJSON(e.file()), accept, &errs)
 		case accept.ok(name):
 			extras.Extras = append(extras.Extras, e)
 		default:
@@ -85,6 +87,8 @@ func (s *Store[T]) mergeLocal(own, d *document) (*document, error) {
 	extras = s.schema.withoutLocal(extras)
 	maps.Copy(out.Values, extras.Values)
 	out.Extras = append(out.Extras, extras.Extras...)
+
+	// The local settings are this node's own, whatever the peer has sent.
 	for name, raw := range own.Values {
 		if s.schema.byName[strings.ToLower(name)].local {
 			out.Values[name] = raw
@@ -106,6 +110,9 @@ func (s *Store[T]) stateAfter(now *state[T], in update) (*state[T], error) {
 	if in.Document == nil {
 		return nil, errors.New("config: the response has no configuration")
 	}
+
+	// Only the selected settings are taken from the peer and checked. All others stay as they are
+	// in this node's file.
 	isNew := s.isNew(now, in)
 	selected := s.settingsToApply(now, in, isNew)
 	doc, err := s.mergeLocal(now.doc, new(document).overlay(in.Document, selected))
@@ -116,6 +123,7 @@ func (s *Store[T]) stateAfter(now *state[T], in update) (*state[T], error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if isNew {
 		st.replaced = s.findReplaced(now, st)
 	} else {
@@ -131,10 +139,12 @@ func (s *Store[T]) applyUpdate(ctx context.Context, from string, in update) (Ver
 		return Version{}, err
 	}
 	defer s.unlockWrites()
+
 	now := s.current.Load()
 	if in.Version.Compare(now.Version) <= 0 {
 		return now.Version, nil
 	}
+
 	st, err := s.stateAfter(now, in)
 	if err == nil {
 		err = s.write(st)
@@ -142,6 +152,7 @@ func (s *Store[T]) applyUpdate(ctx context.Context, from string, in update) (Ver
 	if err != nil {
 		return now.Version, s.recordFailure("take version "+in.Version.String()+" of "+from, err)
 	}
+
 	s.counts.taken.Add(1)
 	if now.Version.Number > 0 && !st.includes(now.Version) {
 		s.log.Warn("a concurrent save on another node replaced the settings saved here", "version", now.Version.Number, "settings", s.changed(now, st))

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// authorize runs one of the program's access checks.
+// authorize runs one of the program's access checks. It passes on this Handler's warning, in case
+// the check calls Local.
 func (h *Handler) authorize(check func(*http.Request) error, r *http.Request) error {
 	return check(r.WithContext(context.WithValue(r.Context(), localWarningKey{}, h.warnLocal)))
 }
@@ -35,7 +36,7 @@ func sameOrigin(r *http.Request) error {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "same-origin", "none":
 		return nil
-	case "":
+	case "": // See below.
 	default:
 		return errors.New("the request comes from another site")
 	}
@@ -74,12 +75,14 @@ func (h *Handler) serveSignIn(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &body) {
 		return
 	}
+
 	withToken := r.Clone(r.Context())
 	withToken.Header.Set("Authorization", "Bearer "+body.Token)
 	if err := h.authorize(h.cfg.Authorize, withToken); err != nil {
 		refuse(w, err)
 		return
 	}
+
 	s := newSecret(body.Token)
 	setCookie(w, r, s.cookieName(), s.session(time.Now().Add(sessionTTL).Unix()), int(sessionTTL.Seconds()))
 	h.log.Info("console sign-in", "client", r.RemoteAddr)

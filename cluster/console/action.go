@@ -29,6 +29,7 @@ func (h *Handler) serveAction(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: "+err.Error(), http.StatusNotFound)
 		return
 	}
+
 	h.log.Info("action", "card", p.Card, "action", p.Action, "arg", fmt.Sprintf("%.1000s", h.redactor().text(p.Arg)),
 		"node", p.Node, "every", a.Every, "client", r.RemoteAddr)
 	sendJSON(w, map[string]any{"results": h.dispatchAction(r.Context(), a, p)})
@@ -41,6 +42,7 @@ func (h *Handler) serveForget(w http.ResponseWriter, r *http.Request) {
 	if !h.readActionRequest(w, r, &p) {
 		return
 	}
+
 	h.log.Info("forget", "node", p.Node, "client", r.RemoteAddr)
 	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.query)
 	defer cancel()
@@ -88,10 +90,12 @@ func (h *Handler) dispatchAction(ctx context.Context, a Action, p ActionRequest)
 		}
 		return ""
 	}
+
 	body, err := json.Marshal(p)
 	if err != nil {
 		return map[string]string{self: err.Error()}
 	}
+
 	switch {
 	case a.Every:
 		for id, reply := range h.cfg.Node.Gather(ctx, actionTopic, body) {
@@ -125,6 +129,7 @@ func (h *Handler) handleAction(ctx context.Context, from string, payload []byte)
 	if !h.cfg.AllowActions {
 		return nil, errors.New("actions are off on this node")
 	}
+
 	var p ActionRequest
 	if err := json.Unmarshal(payload, &p); err != nil {
 		return nil, err

@@ -46,6 +46,7 @@ func (h *Handler) bundleFiles(ctx context.Context) map[string][]byte {
 		}
 		files[name] = b
 	}
+
 	put("about.json", h.processInfo())
 	put("status.json", h.cfg.Node.Status())
 	put("stats.json", h.cfg.Node.Stats())
@@ -53,6 +54,7 @@ func (h *Handler) bundleFiles(ctx context.Context) map[string][]byte {
 	put("cards.json", cards)
 	events, _ := h.handleHistory(ctx, "", struct{}{})
 	put("events.json", events)
+
 	if h.cfg.Settings != nil {
 		put("settings.json", h.localSettings())
 	}
@@ -65,18 +67,22 @@ func (h *Handler) bundleFiles(ctx context.Context) map[string][]byte {
 		}
 		files["logs.jsonl"] = b.Bytes()
 	}
+
 	var stacks bytes.Buffer
 	if err := pprof.Lookup("goroutine").WriteTo(&stacks, 1); err == nil {
 		files["goroutines.txt"] = stacks.Bytes()
 	}
+
 	if h.cfg.BundleFiles != nil {
 		for name, b := range h.cfg.BundleFiles(ctx) {
 			files["extra/"+fileName(name)] = b
 		}
 	}
+
+	// A file is redacted before it is truncated, because a part of a secret is not recognized.
 	redact := h.redactor()
 	for name, b := range files {
-		b = redact.file(name, b) // before truncating, because part of a secret is not recognized
+		b = redact.file(name, b)
 		if len(b) > maxBundleFile {
 			b = append(b[:maxBundleFile:maxBundleFile], "\n(cut off)\n"...)
 		}
@@ -92,11 +98,30 @@ func (h *Handler) processInfo() map[string]any {
 	self := h.cfg.Node.Self()
 	host, _ := os.Hostname()
 	about := map[string]any{
-		"at": time.Now(), "id": self.ID, "name": self.Name, "address": self.Addr, "version": self.Version, "schema": self.Schema, "started": self.Started,
-		"tags": self.Tags, "host": host, "pid": os.Getpid(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH, "cpus": runtime.NumCPU(),
-		"gomaxprocs": runtime.GOMAXPROCS(0), "goroutines": runtime.NumGoroutine(),
-		"memory": map[string]any{"heap_bytes": mem.HeapAlloc, "system_bytes": mem.Sys, "gc_runs": mem.NumGC, "gc_pause_total": time.Duration(mem.PauseTotalNs).String()},
+		"at":         time.Now(),
+		"id":         self.ID,
+		"name":       self.Name,
+		"address":    self.Addr,
+		"version":    self.Version,
+		"schema":     self.Schema,
+		"started":    self.Started,
+		"tags":       self.Tags,
+		"host":       host,
+		"pid":        os.Getpid(),
+		"go":         runtime.Version(),
+		"os":         runtime.GOOS,
+		"arch":       runtime.GOARCH,
+		"cpus":       runtime.NumCPU(),
+		"gomaxprocs": runtime.GOMAXPROCS(0),
+		"goroutines": runtime.NumGoroutine(),
+		"memory": map[string]any{
+			"heap_bytes":     mem.HeapAlloc,
+			"system_bytes":   mem.Sys,
+			"gc_runs":        mem.NumGC,
+			"gc_pause_total": time.Duration(mem.PauseTotalNs).String(),
+		},
 	}
+
 	if info, ok := debug.ReadBuildInfo(); ok {
 		modules := map[string]string{}
 		for _, m := range info.Deps {
@@ -119,10 +144,12 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.log.Info("bundle", "node", req.Node, "client", r.RemoteAddr)
+
 	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.bundle)
 	defer cancel()
 	n := h.cfg.Node
 	results := queryNodesContext[map[string][]byte](ctx, n, req.Node, bundleTopic, req)
+
 	at := time.Now().UTC()
 	top := "bundle-" + at.Format("20060102-150405") + "Z"
 	var b bytes.Buffer
@@ -134,10 +161,12 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	}
+
 	names := map[string]string{}
 	for _, m := range n.Members() {
 		names[m.ID] = m.Name
 	}
+
 	var missing strings.Builder
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(results)) {
@@ -151,20 +180,25 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 			errs = append(errs, add(folder+"/"+name, (*a.Value)[name]))
 		}
 	}
+
+	// Members that are not in the view were not queried, and are listed as missing too.
 	for _, m := range n.Members() {
 		if _, asked := results[m.ID]; !asked && req.Node == "" {
 			fmt.Fprintf(&missing, "%s %s: %s since %s\n", m.Name, m.ID, m.State, m.Since.UTC().Format(time.RFC3339))
 		}
 	}
+
 	if missing.String() != "" {
 		errs = append(errs, add("missing.txt", []byte(h.redactor().text(missing.String()))))
 	}
+
 	doc, err := json.MarshalIndent(h.status(ctx), "", "  ")
 	errs = append(errs, err, add("status.json", h.redactor().file("status.json", doc)), z.Close())
 	if err := errors.Join(errs...); err != nil {
 		http.Error(w, "console: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	w.Header().Set("Content-Type", "application/zip")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Disposition", `attachment; filename="`+top+`.zip"`)

@@ -94,15 +94,18 @@ func (c *Client) Do(ctx context.Context, route string, body any) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
+
 	res, err := cmp.Or(c.HTTPClient, http.DefaultClient).Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	defer res.Body.Close()
+
 	response, err := io.ReadAll(http.MaxBytesReader(nil, res.Body, maxResponse))
 	if err != nil {
 		return nil, fmt.Errorf("console: read the response: %w", err)
 	}
+
 	if res.StatusCode != http.StatusOK {
 		var wrapped struct{ Message string } // from the program's own middleware
 		_ = json.Unmarshal(response, &wrapped)
@@ -125,12 +128,14 @@ func (c *Client) request(ctx context.Context, route string, body any) (*http.Req
 		}
 		contentType = "application/json"
 	}
+
 	url := strings.TrimSuffix(c.URL, "/") + "/" + route
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(content))
 	if err != nil || req.URL.Host == "" || strings.ContainsAny(c.URL, "?#") {
 		// The URL and its parse error can hold a password, so neither is quoted.
 		return nil, errors.New("console: the URL is not valid: use one like http://localhost:8080/ha/")
 	}
+
 	if body != nil {
 		req.Header.Set("Content-Type", contentType)
 	}

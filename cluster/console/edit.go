@@ -30,6 +30,7 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: editing is off: set Config.EditSettings", http.StatusForbidden)
 		return
 	}
+
 	redact := h.redactor().text
 	edit := inspect.Edit{Redact: redact}
 	dec := json.NewDecoder(bytes.NewReader(body))
@@ -39,6 +40,7 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 			`"values": {name: JSON text}, "save": true or false}`, http.StatusBadRequest)
 		return
 	}
+
 	// A viewer who leaves the page must not interrupt a save between two nodes.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), h.timeouts.save)
 	defer cancel()
@@ -47,6 +49,7 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 		outcome, err = h.editor.Apply(ctx, edit)
 		return err
 	})
+
 	var failure string
 	if err != nil {
 		failure = redact(err.Error())
@@ -58,6 +61,7 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 		}
 		h.log.Info("settings edited", "settings", names, "saved", outcome.Saved, "error", failure, "client", r.RemoteAddr)
 	}
+
 	switch {
 	case errors.Is(err, inspect.ErrConflict):
 		http.Error(w, "console: "+failure+": read them again, and repeat the edit", http.StatusConflict)

@@ -38,6 +38,8 @@ func encodeValue(b *bytes.Buffer, v reflect.Value, depth int) {
 		b.WriteString("null")
 		return
 	}
+
+	// Some types have a form of their own, whatever their kind.
 	switch t := v.Type(); {
 	case t == durationType:
 		writeJSON(b, time.Duration(v.Int()).Seconds())
@@ -64,6 +66,7 @@ func encodeValue(b *bytes.Buffer, v reflect.Value, depth int) {
 		writeJSON(b, s.String())
 		return
 	}
+
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		encodeValue(b, v.Elem(), depth)
@@ -76,6 +79,7 @@ func encodeValue(b *bytes.Buffer, v reflect.Value, depth int) {
 			writeJSON(b, fmt.Sprintf("%x", v.Interface()))
 			return
 		}
+
 		b.WriteByte('[')
 		for i := range v.Len() {
 			if i > 0 {
@@ -110,10 +114,12 @@ func writeStruct(b *bytes.Buffer, v reflect.Value, depth int) {
 		if err != nil {
 			continue
 		}
+
 		if !first {
 			b.WriteByte(',')
 		}
 		first = false
+
 		name := snakeCase(f.Name)
 		if f.Type == durationType && !strings.HasSuffix(name, "_seconds") {
 			name += "_seconds"
@@ -137,12 +143,14 @@ func writeMap(b *bytes.Buffer, v reflect.Value, depth int) {
 	for _, k := range keys {
 		names[fmt.Sprint(k.Interface())] = v.MapIndex(k)
 	}
+
 	b.WriteByte('{')
 	sorted := make([]string, 0, len(names))
 	for name := range names {
 		sorted = append(sorted, name)
 	}
 	slices.Sort(sorted)
+
 	for i, name := range sorted {
 		if i > 0 {
 			b.WriteByte(',')

@@ -74,17 +74,20 @@ func (h *Handler) readJobs(w http.ResponseWriter, r *http.Request) (list []job, 
 	if !h.hasJobs(w) {
 		return nil, 0, false
 	}
+
 	f, err := parseJobFilter(r.URL.Query())
 	if err != nil {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
 		return nil, 0, false
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.jobRead)
 	defer cancel()
 	if list, next, err = searchJobs(ctx, h.jobs, f); err != nil {
 		http.Error(w, "console: "+h.redactor().text(err.Error()), http.StatusServiceUnavailable)
 		return nil, 0, false
 	}
+
 	if h.cfg.ProtectData {
 		for i, j := range list {
 			list[i] = j.withoutData()
@@ -105,6 +108,7 @@ func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
 		// Batch repeats the filter, so that a caller can recognize a release that ignores it.
 		Batch string `json:"batch,omitempty"`
 	}{[]job{}, next, r.URL.Query().Get("batch")}
+
 	redact := h.redactor()
 	for _, j := range list {
 		args := fmt.Sprintf("(%d bytes)", len(j.Args))
@@ -146,6 +150,7 @@ func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: name one job, as in job.json?id=7", http.StatusBadRequest)
 		return
 	}
+
 	list, _, ok := h.readJobs(w, r)
 	if !ok {
 		return
@@ -154,6 +159,7 @@ func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: there is no such job; it may have been pruned", http.StatusNotFound)
 		return
 	}
+
 	j, redact := list[0], h.redactor()
 	for _, text := range []*string{&j.Note, &j.Error, &j.UniqueKey, &j.LimitKey, &j.OrderKey} {
 		*text = redact.text(*text)
@@ -162,6 +168,7 @@ func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
 	for _, document := range []*string{&j.Args, &j.Output, &j.Position} {
 		*document = indent(readable(redact, *document))
 	}
+
 	for name, value := range j.Metadata {
 		j.Metadata[name] = redact.value(name, value)
 	}
@@ -196,6 +203,7 @@ func (h *Handler) serveJobChange(w http.ResponseWriter, r *http.Request) {
 	if !h.readActionRequest(w, r, &body) || !h.hasJobs(w) {
 		return
 	}
+
 	var change struct {
 		Verb string `json:"verb"`
 		jobFilter
@@ -216,10 +224,12 @@ func (h *Handler) serveJobChange(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	if change.Verb == "delete" && h.cfg.ProtectData {
 		refuse(w, errProtected)
 		return
 	}
+
 	filter, _ := json.Marshal(change.jobFilter) // its types always encode
 	var result struct {
 		Changed int    `json:"changed"`

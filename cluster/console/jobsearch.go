@@ -40,6 +40,7 @@ func parseJobFilter(query url.Values) (jobFilter, error) {
 		}
 		return n
 	}
+
 	f := jobFilter{
 		Kind:     query.Get("kind"),
 		Queue:    query.Get("queue"),
@@ -47,6 +48,7 @@ func parseJobFilter(query url.Values) (jobFilter, error) {
 		States:   query["state"],
 		Limit:    jobPage,
 	}
+
 	for _, id := range query["id"] {
 		f.IDs = append(f.IDs, number("id", id))
 	}
@@ -72,6 +74,7 @@ func (f jobFilter) validate() error {
 			return fmt.Errorf("%.40q is not a job state: use %s", state, strings.Join(jobStates, ", "))
 		}
 	}
+
 	for _, name := range []string{f.Kind, f.Queue, f.Schedule} {
 		if !utf8.ValidString(name) || strings.Contains(name, "\x00") {
 			return fmt.Errorf("%.40q is not a name: use UTF-8 without NUL", name)
@@ -83,8 +86,9 @@ func (f jobFilter) validate() error {
 	return nil
 }
 
-// The table has no index for most filters, so a search reads it in windows of IDs, and a request
-// ends when its time is used. Only tests change these.
+// The table has no index for most filters, so one statement could scan all of it and hold a
+// connection for seconds. A search therefore reads it in windows of IDs, and a request ends when
+// its time is used. Only tests change these.
 var (
 	jobWindow     int64 = 20_000
 	jobSearchTime       = 100 * time.Millisecond
@@ -102,22 +106,28 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 		err = json.Unmarshal(encode(infos), &found)
 		return found, err
 	}
+
 	limit := f.Limit
 	deadline := time.Now().Add(jobSearchTime)
 	for {
+		// A filter that may match few jobs gets a window. That begins at the newest job that still
+		// exists, which skips the IDs of pruned ones.
 		if f.IDs == nil && (f.Kind+f.Queue+f.Schedule != "" || len(f.States) > 0 || f.Batch != 0) {
-			newest, err := browse(jobFilter{Before: f.Before, Limit: 1}) // skips pruned IDs
+			newest, err := browse(jobFilter{Before: f.Before, Limit: 1})
 			if err != nil || len(newest) == 0 {
 				return list, 0, err
 			}
 			f.MinID = max(newest[0].ID-jobWindow+1, 0)
 		}
+
 		f.Limit = limit + 1 - len(list) // the extra job shows that there is another page
 		found, err := browse(f)
 		switch list = append(list, found...); {
 		case len(list) > limit:
 			return list[:limit], list[limit-1].ID, nil
-		case err != nil || f.MinID <= f.Batch: // a batch is older than its members
+		case err != nil || f.MinID <= f.Batch:
+			// No older job can match. MinID is 0 in the last window or without windows, and a batch is
+			// older than its members.
 			return list, 0, err
 		case !time.Now().Before(deadline):
 			return list, f.MinID, nil

@@ -27,7 +27,7 @@ const (
 	maxListText = 4 << 10 // bytes of a parameter
 )
 
-// listQuery asks a node for a page of a part's list. Its JSON is wire format.
+// listQuery requests a page of a part's list from a node. Its JSON is wire format.
 type listQuery struct {
 	Card string `json:"card"`
 	List string `json:"list"`
@@ -76,6 +76,7 @@ func (h *Handler) handleList(ctx context.Context, _ string, q listQuery) (page i
 	case q.Limit < 1 || q.Limit > maxCandidates:
 		return page, fmt.Errorf("the limit is %d: give 1 to %d", q.Limit, maxCandidates)
 	}
+
 	q.Redact = h.redactor().text
 	err = h.safely("list "+q.Card+", "+q.List, func() (err error) {
 		page, err = list.Read(ctx, q.Request)
@@ -93,6 +94,7 @@ func parseListQuery(params url.Values) (listQuery, error) {
 	q.Of = params.Get("of")
 	q.Find = params.Get("find")
 	q.Limit = listPage
+
 	for _, name := range []string{"card", "list", "of", "find", "after"} {
 		if text := params.Get(name); len(text) > maxListText || !utf8.ValidString(text) {
 			return q, fmt.Errorf("%s is %.40q: use at most %d bytes of UTF-8", name, text, maxListText)
@@ -101,6 +103,7 @@ func parseListQuery(params url.Values) (listQuery, error) {
 	if q.Card == "" || q.List == "" {
 		return q, errors.New("name a card and a list, as in list.json?card=sockets&list=users")
 	}
+
 	var err error
 	if q.After, err = base64.RawURLEncoding.DecodeString(params.Get("after")); err != nil {
 		return q, fmt.Errorf("after is %.40q: give the value of next from the previous page", params.Get("after"))
@@ -125,6 +128,7 @@ func (h *Handler) serveList(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	node := r.URL.Query().Get("node")
 	lists, hasCard := h.lists[q.Card]
 	list, ok := lists[q.List]
@@ -141,11 +145,13 @@ func (h *Handler) serveList(w http.ResponseWriter, r *http.Request) {
 	case list.Shared && node == "":
 		node = h.cfg.Node.ID()
 	}
-	// A node that lacks the part cannot tell whether its list is private.
+	// If this node lacks the part, it cannot tell whether the list is private. With ProtectData, it
+	// therefore never passes on the right to read one.
 	q.MayAct = mayAct && !h.cfg.ProtectData
 	if mayAct {
 		h.log.Info("list read", "card", q.Card, "list", q.List, "of", h.redactor().text(q.Of), "client", r.RemoteAddr)
 	}
+
 	read := func(q listQuery) map[string]nodeResult[nodePage] { return h.readList(r.Context(), node, q) }
 	if !strings.HasPrefix(q.List, topicRanking) {
 		sendJSON(w, mergePages(read(q), q.Limit))
@@ -165,6 +171,7 @@ func (h *Handler) readList(ctx context.Context, node string, q listQuery) map[st
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	results := queryNodesContext[nodePage](ctx, h.cfg.Node, node, listTopic, q)
+
 	for id, result := range results {
 		if errors.Is(result.cause, cluster.ErrNoHandler) {
 			results[id] = nodeResult[nodePage]{Error: "it runs an earlier release, or has no console"}
@@ -197,6 +204,8 @@ func collectRows(results map[string]nodeResult[nodePage]) (map[string]mergedRow,
 // that node has more, because its next row may come before those of the others.
 func mergePages(results map[string]nodeResult[nodePage], limit int) mergedPage {
 	rows, page := collectRows(results)
+
+	// end is the lowest last key among the nodes that have more rows.
 	var end []byte
 	for _, result := range results {
 		if p := result.Value; p != nil && p.More && len(p.Rows) > 0 {
@@ -205,6 +214,7 @@ func mergePages(results map[string]nodeResult[nodePage], limit int) mergedPage {
 			}
 		}
 	}
+
 	keys := slices.Sorted(maps.Keys(rows))
 	for i, key := range keys {
 		page.Rows = append(page.Rows, rows[key])

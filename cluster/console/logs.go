@@ -88,6 +88,7 @@ func NewLogs(next slog.Handler, opts *LogsOptions) *Logs {
 	if opts == nil {
 		opts = &LogsOptions{}
 	}
+
 	c := &logCore{level: opts.Level, records: opts.Records, bytes: opts.Bytes, secrets: opts.Secrets}
 	if c.level == nil {
 		c.level = new(slog.LevelVar)
@@ -170,6 +171,7 @@ func flatten(out *[][2]string, group string, a slog.Attr, redact redactor) {
 	if a.Key == "" && v.Any() == nil {
 		return
 	}
+
 	text := v.String()
 	switch v.Kind() {
 	case slog.KindTime:
@@ -194,15 +196,20 @@ func truncate(text string) string {
 func (c *logCore) keep(r LogRecord) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.seq++
 	r.Seq = c.seq
 	c.size += r.size()
 	c.ring = append(c.ring, r)
+
+	// The newest record is kept even if it alone exceeds the limit of bytes.
 	for len(c.ring)-c.head > c.records || (c.size > c.bytes && len(c.ring)-c.head > 1) {
 		c.size -= c.ring[c.head].size()
 		c.ring[c.head] = LogRecord{}
 		c.head++
 	}
+
+	// The dropped records leave unused entries at the front, which are removed only now and then.
 	if c.head > c.records {
 		c.ring = append([]LogRecord(nil), c.ring[c.head:]...)
 		c.head = 0
@@ -215,10 +222,12 @@ func (l *Logs) Records(after uint64, level slog.Level, limit int) []LogRecord {
 	l.core.mu.Lock()
 	kept := slices.Clone(l.core.ring[l.core.head:])
 	l.core.mu.Unlock()
+
 	out := slices.DeleteFunc(kept, func(r LogRecord) bool {
 		var at slog.Level
 		return r.Seq <= after || (at.UnmarshalText([]byte(r.Level)) == nil && at < level)
 	})
+
 	if limit > 0 && len(out) > limit {
 		out = out[len(out)-limit:]
 	}
@@ -234,14 +243,18 @@ func (l *Logs) SetLevel(level slog.Level, d time.Duration) {
 	c := l.core
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	// A change during a temporary one keeps baseLevel, so that the usual level returns in the end.
 	if c.revert != nil {
 		c.revert.Stop()
 		c.revert = nil
 	} else {
 		c.baseLevel = c.level.Level()
 	}
+
 	c.until = time.Time{}
 	c.level.Set(level)
+
 	if d > 0 {
 		usual := c.baseLevel
 		c.until = time.Now().Add(d)
@@ -249,7 +262,7 @@ func (l *Logs) SetLevel(level slog.Level, d time.Duration) {
 		t = time.AfterFunc(d, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if c.revert == t {
+			if c.revert == t { // Otherwise a later change came too late to stop this timer.
 				c.level.Set(usual)
 				c.revert = nil
 				c.until = time.Time{}
@@ -285,6 +298,7 @@ func (h *Handler) handleLogs(_ context.Context, _ string, q logsQuery) (nodeLogs
 	if err != nil {
 		return nodeLogs{}, err
 	}
+
 	out := nodeLogs{Level: l.Level().String(), Records: l.Records(q.After[h.cfg.Node.ID()], level, min(cmp.Or(max(q.Limit, 0), 200), 5000))}
 	// Redact again. The Handler may know secrets that the Logs does not, or that were added after a
 	// record was kept.
@@ -296,6 +310,7 @@ func (h *Handler) handleLogs(_ context.Context, _ string, q logsQuery) (nodeLogs
 			r.Attrs[j][1] = redact.text(a[1])
 		}
 	}
+
 	l.core.mu.Lock()
 	if l.core.revert != nil {
 		until := l.core.until
@@ -322,6 +337,7 @@ func (h *Handler) serveLogs(w http.ResponseWriter, r *http.Request) {
 			q.After[id], _ = strconv.ParseUint(seq, 10, 64)
 		}
 	}
+
 	if q.Level != "" {
 		if _, err := parseLevel(q.Level); err != nil {
 			http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
@@ -356,12 +372,16 @@ func (h *Handler) handleLevel(_ context.Context, from string, c levelChange) (st
 	if h.cfg.Logs == nil {
 		return none, errNoLogs
 	}
+
 	level, d, err := c.parse()
 	if err != nil {
 		return none, err
 	}
+
 	was := h.cfg.Logs.Level()
 	h.cfg.Logs.SetLevel(level, d)
+
+	// The record is at least at the new level, so that it is not filtered out itself.
 	slog.New(h.cfg.Logs).Log(context.Background(), max(level, slog.LevelInfo), "log level changed", "was", was, "is", level, "for", d, "by", from)
 	return none, nil
 }
@@ -376,6 +396,7 @@ func (h *Handler) serveLevel(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	h.log.Info("level", "to", c.Level, "minutes", c.Minutes, "node", c.Node, "client", r.RemoteAddr)
 	results := map[string]string{}
 	for id, a := range queryNodes[struct{}](r.Context(), h, c.Node, levelTopic, c) {

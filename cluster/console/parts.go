@@ -16,7 +16,8 @@ import (
 )
 
 // A part is an element of Config.Parts that the console recognizes. The console cannot import the
-// other products, so those implement inspect.Inspector. docs/architecture.md describes the contract.
+// library's other packages, so their parts implement inspect.Inspector. docs/architecture.md
+// describes the contract.
 type part interface{ Role() string }
 
 // configStore is a *config.Store of any type.
@@ -45,6 +46,7 @@ func (c Config) withParts() Config {
 	if nodes := partsOf[*cluster.Node](c.Parts); c.Node == nil && len(nodes) > 0 {
 		c.Node = nodes[0]
 	}
+
 	for _, store := range partsOf[configStore](c.Parts) {
 		if c.Settings == nil {
 			c.Settings = store.Settings
@@ -55,6 +57,7 @@ func (c Config) withParts() Config {
 			c.Secrets = func() []string { return slices.Concat(others(), store.Secrets()) }
 		}
 	}
+
 	cards, _ := standardCards(c.Parts)
 	for _, own := range c.Cards {
 		if i := slices.IndexFunc(cards, func(c Card) bool { return c.Name == own.Name }); i >= 0 {
@@ -81,6 +84,7 @@ func (c Config) attachConfig() error {
 // by card name. A second part with the same role gets a numbered name, such as "database 2".
 func standardCards(values []any) (cards []Card, lists map[string]map[string]inspect.List) {
 	lists = map[string]map[string]inspect.List{}
+
 	parts := partsOf[part](values)
 	position := func(p part) int {
 		if i := slices.Index(roles, p.Role()); i >= 0 {
@@ -89,6 +93,7 @@ func standardCards(values []any) (cards []Card, lists map[string]map[string]insp
 		return len(roles)
 	}
 	slices.SortStableFunc(parts, func(a, b part) int { return position(a) - position(b) })
+
 	seen := map[string]int{}
 	for _, p := range parts {
 		role := p.Role()
@@ -96,6 +101,7 @@ func standardCards(values []any) (cards []Card, lists map[string]map[string]insp
 		if p, ok := p.(interface{ Check(context.Context) error }); ok {
 			card.Check = p.Check
 		}
+
 		switch role {
 		case "", "cluster": // the node has its own place on the page
 			continue
@@ -108,6 +114,7 @@ func standardCards(values []any) (cards []Card, lists map[string]map[string]insp
 		if card.Stats == nil && card.Check == nil && card.Actions == nil {
 			continue
 		}
+
 		seen[role]++
 		if seen[role] > 1 {
 			card.Name = fmt.Sprint(role, " ", seen[role])
@@ -150,6 +157,7 @@ func actionsOf(value part) (actions []Action) {
 			},
 		})
 	}
+
 	if p, ok := value.(interface{ Recycle(context.Context) error }); ok {
 		add("recycle connections", true, p.Recycle)
 	}
@@ -159,6 +167,7 @@ func actionsOf(value part) (actions []Action) {
 	if p, ok := value.(interface{ Reload(context.Context) error }); ok {
 		add("reload", true, p.Reload)
 	}
+
 	for _, a := range inspectionOf(value).Actions {
 		actions = append(actions, Action{Name: a.Name, Ask: a.Prompt, Run: a.Run})
 	}
@@ -197,6 +206,7 @@ func (c Card) extend(own Card) Card {
 	if own.Check != nil || own.Readiness != Compared {
 		c.Readiness = own.Readiness
 	}
+
 	c.Actions = append(slices.DeleteFunc(c.Actions, func(a Action) bool {
 		return slices.ContainsFunc(own.Actions, func(b Action) bool { return a.Name == b.Name })
 	}), own.Actions...)

@@ -32,6 +32,7 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 	if len(ids) == 0 {
 		ids = []string{n.ID()}
 	}
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	results := map[string]nodeResult[A]{}
@@ -48,6 +49,7 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 			default:
 				a.Value = &v
 			}
+
 			mu.Lock()
 			results[id] = a
 			mu.Unlock()

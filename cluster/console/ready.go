@@ -50,7 +50,7 @@ func (h *Handler) Ready(ctx context.Context) error {
 	return h.monitor.Ready(ctx, func(message string) string { return h.redactor().text(message) })
 }
 
-// handleFitness responds to a console of the second release, which compares its checks with ours.
+// handleFitness responds to a console of release 0.1.0, which compares its checks with this node's.
 func (h *Handler) handleFitness(ctx context.Context, _ string, _ struct{}) (serving.Fitness, error) {
 	results, _ := h.monitor.Probe(ctx)
 	health := h.monitor.Health()

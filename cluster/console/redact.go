@@ -37,6 +37,7 @@ func newRedactor(secrets func() []string) redactor {
 	if secrets == nil {
 		return redactor{}
 	}
+
 	var all []string
 	for _, s := range secrets() {
 		if len(s) >= minSecret {
@@ -46,7 +47,7 @@ func newRedactor(secrets func() []string) redactor {
 	if len(all) == 0 {
 		return redactor{}
 	}
-	// longest first, because one secret may contain another
+	// The longest come first, because one secret may contain another.
 	slices.SortFunc(all, func(a, b string) int { return len(b) - len(a) })
 	pairs := make([]string, 0, 2*len(all))
 	for _, s := range slices.Compact(all) {
@@ -99,6 +100,7 @@ func (r redactor) text(s string) string {
 	if strings.Contains(s, "-----BEGIN ") {
 		s = inPEM.ReplaceAllString(s, "${1}"+redacted+"${2}")
 	}
+
 	var b strings.Builder
 	for line := range strings.Lines(s) {
 		b.WriteString(r.line(line))
@@ -113,6 +115,7 @@ func (r redactor) line(s string) string {
 		s = inURL.ReplaceAllString(s, "${1}:"+redacted+"@")
 		s = inDSN.ReplaceAllString(s, "${1}${2}:"+redacted+"@${4}(")
 	}
+
 	lower := strings.ToLower(s)
 	if slices.ContainsFunc(secretHints, func(hint string) bool { return strings.Contains(lower, hint) }) {
 		s = inDoubleQuotes.ReplaceAllString(s, "${1}"+redacted)
@@ -135,19 +138,22 @@ func (r redactor) keys(s string) string {
 		for at < len(s) && inBase64(s[at]) {
 			at++
 		}
+
 		run := s[begin:at]
-		if len(run) != 43 && len(run) != 64 {
+		if len(run) != 43 && len(run) != 64 { // 32 bytes in unpadded base64, or in hex
 			continue
 		}
+
 		key, err := hex.DecodeString(run)
 		if err != nil {
 			key, err = base64.RawStdEncoding.DecodeString(strings.NewReplacer("-", "+", "_", "/").Replace(run))
 		}
 		if len(run) == 43 && strings.HasPrefix(s[at:], "=") {
-			at++
+			at++ // The padding is removed too.
 		} else if err != nil || r.isKey == nil || !r.isKey(key) {
 			continue
 		}
+
 		b.WriteString(s[done:begin] + redacted)
 		done = at
 	}
@@ -182,6 +188,8 @@ func (r redactor) json(b []byte) []byte {
 	if !json.Valid(b) {
 		return []byte(r.text(string(b)))
 	}
+
+	// The strings are visited in order, so name is the last key before a value.
 	name := ""
 	return inJSON.ReplaceAllFunc(b, func(found []byte) []byte {
 		quoted, isName := bytes.CutSuffix(found, []byte(":"))
@@ -190,6 +198,7 @@ func (r redactor) json(b []byte) []byte {
 		if json.Unmarshal(quoted, &original) != nil {
 			return found
 		}
+
 		if isName {
 			name = original
 		}
@@ -200,6 +209,7 @@ func (r redactor) json(b []byte) []byte {
 		if cleaned == original {
 			return found
 		}
+
 		var out bytes.Buffer
 		enc := json.NewEncoder(&out)
 		enc.SetEscapeHTML(false)

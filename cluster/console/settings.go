@@ -38,7 +38,10 @@ func (h *Handler) localSettings() []config.Setting {
 // serveSettings serves settings.json, which has the settings of all nodes with their sources.
 func (h *Handler) serveSettings(w http.ResponseWriter, r *http.Request) {
 	response := map[string]any{}
-	if h.editor != nil { // before the values, so that an edit of older values is a conflict
+
+	// The form has the version. It is read before the values, so that an edit that is based on
+	// outdated values is a conflict.
+	if h.editor != nil {
 		response["edit"] = h.editor.Form()
 	}
 	response["nodes"] = queryNodes[[]config.Setting](r.Context(), h, "", settingsTopic, struct{}{})

@@ -39,6 +39,7 @@ func (h *Handler) localCards(ctx context.Context) (cards []CardStatus, ready boo
 	results, ready := h.monitor.Examine(ctx)
 	results = results[1:] // the node's own findings have their own place
 	cards, redact := []CardStatus{}, h.redactor()
+
 	for i, c := range h.cfg.Cards {
 		out := CardStatus{Name: c.Name, Level: "green", Stats: json.RawMessage("null")}
 		err := results[i].Err
@@ -48,6 +49,7 @@ func (h *Handler) localCards(ctx context.Context) (cards []CardStatus, ready boo
 				return nil
 			}), err)
 		}
+
 		if err != nil {
 			out.Level, out.Error, out.Remedy = classify(err)
 			out.Error, out.Remedy = redact.text(out.Error), redact.text(out.Remedy)
@@ -86,6 +88,7 @@ func (h *Handler) report(ctx context.Context) report {
 	n, redact := h.cfg.Node, h.redactor()
 	cards, ready := h.localCards(ctx)
 	out := report{Cards: cards, Ready: ready, Reasons: []Reason{}, Sees: map[string]string{}}
+
 	for _, m := range n.Status().Members {
 		if m.Member.ID == n.ID() {
 			out.Reasons = nodeStatusOf(m, redact).Reasons
@@ -93,6 +96,7 @@ func (h *Handler) report(ctx context.Context) report {
 			out.Sees[m.Member.ID] = string(m.Member.State)
 		}
 	}
+
 	for _, p := range n.Stats().Peers {
 		out.Links = append(out.Links, Link{Peer: p.ID, Up: p.Up, RTT: p.RTT.Seconds(), Database: p.Database})
 	}
@@ -123,12 +127,14 @@ func (h *Handler) cachedStatus(ctx context.Context) (Status, error) {
 			defer s.mu.Unlock()
 			return s.status, nil
 		}
+
 		if !s.pending {
 			s.pending = true
 			s.done = make(chan struct{})
 			s.mu.Unlock()
-			// other requests may be waiting for this result
+			// Other requests may be waiting for this result, so the end of ctx must not cancel it.
 			doc := h.status(context.WithoutCancel(ctx))
+
 			s.mu.Lock()
 			s.status = doc
 			s.updated = time.Now()
@@ -137,6 +143,7 @@ func (h *Handler) cachedStatus(ctx context.Context) (Status, error) {
 			s.mu.Unlock()
 			return doc, nil
 		}
+
 		done := s.done
 		s.mu.Unlock()
 		select {
@@ -173,6 +180,7 @@ func (h *Handler) status(ctx context.Context) Status {
 		Settings:     h.cfg.Settings != nil,
 		Jobs:         h.jobs != nil,
 	}
+
 	for _, m := range n.Status().Members {
 		out := nodeStatusOf(m, redact)
 		out.Self = m.Member.ID == self
@@ -182,11 +190,13 @@ func (h *Handler) status(ctx context.Context) Status {
 		}
 		doc.Nodes = append(doc.Nodes, out)
 	}
+
 	addDisagreements(doc.Nodes, results)
 	mergeSharedReasons(doc.Nodes)
 	slices.SortStableFunc(doc.Nodes, func(a, b NodeStatus) int {
 		return strings.Compare(a.Name+"\x00"+a.ID, b.Name+"\x00"+b.ID)
 	})
+
 	doc.Verdict = verdictOf(doc.Nodes)
 	if serving.Of(h.cfg.Node).Unlinked() {
 		if doc.Verdict.Level == "green" {
@@ -204,12 +214,14 @@ func (n *NodeStatus) merge(a nodeResult[report]) {
 		n.Error = a.Error
 		return
 	}
+
 	n.LogLevel = a.Value.LogLevel
 	n.Ready = &a.Value.Ready
 	n.Links = a.Value.Links
 	if a.Value.Cards != nil {
 		n.Cards = a.Value.Cards
 	}
+
 	for _, r := range a.Value.Reasons {
 		if !slices.Contains(n.Reasons, r) {
 			n.add(r)
@@ -264,6 +276,7 @@ func nodeStatusOf(m cluster.MemberStatus, redact redactor) NodeStatus {
 		Cards:         []CardStatus{},
 		Reasons:       []Reason{},
 	}
+
 	for _, r := range m.Reasons {
 		out.Reasons = append(out.Reasons, Reason{r.Code, r.Level.String(), redact.text(r.Text), redact.text(r.Remedy)})
 	}
@@ -280,6 +293,7 @@ func (h *Handler) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no")
+
 	out := http.NewResponseController(w)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -292,10 +306,12 @@ func (h *Handler) serveEvents(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
+
 		_ = out.SetWriteDeadline(time.Now().Add(10 * time.Second))
 		if _, err := fmt.Fprintf(w, "data: %s\n\n", b); err != nil || out.Flush() != nil {
 			return
 		}
+
 		// End the stream, so that the server can shut down. The browser reconnects to another node.
 		if h.cfg.Node.Self().Draining {
 			return

@@ -9,7 +9,7 @@ import (
 // timeouts limit how long a Handler waits for other nodes and for the database. Only tests change
 // them.
 type timeouts struct {
-	query      time.Duration // for a query to other nodes, and for an action
+	query      time.Duration // for a query to other nodes, and for forgetting a member
 	sharedList time.Duration // for a list that one node reads, usually from the database
 	jobRead    time.Duration
 	save       time.Duration
@@ -24,7 +24,7 @@ var defaultTimeouts = timeouts{
 	bundle:     20 * time.Second,
 }
 
-// The timeouts of checks are variables of package readiness.
+// init lets tests stretch these timeouts. Those of the checks are variables of package readiness.
 func init() {
 	stretch.Register(func(h *Handler) {
 		const t = stretch.Timeout

@@ -44,13 +44,16 @@ func RequireToken(token string) func(*http.Request) error {
 		if s == "" {
 			return errEmptyToken
 		}
+
 		scheme, bearer, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 		if strings.EqualFold(scheme, "Bearer") && s.equal(bearer) {
 			return nil
 		}
+
 		if _, password, _ := r.BasicAuth(); !s.equal(password) && !s.hasSession(r) {
 			return errToken
 		}
+
 		// A browser adds passwords and cookies to requests that other sites make, too.
 		if r.Method == http.MethodGet || r.Method == http.MethodHead {
 			return nil

@@ -28,10 +28,14 @@ func rankTopics(read func(listQuery) map[string]nodeResult[nodePage], q listQuer
 		return mergedPage{}, fmt.Errorf("the position %.40q is not from this list: start at its first page", q.After)
 	}
 	to := min(from+q.Limit, maxRanked)
+
 	q.After = nil
 	q.Limit = maxRanked + 1
 	results := read(q)
 	rows, page := collectRows(results)
+
+	// If a node has sent only its busiest topics, its share of the other nodes' candidates is
+	// missing. A second round reads the candidates by name.
 	for _, result := range results {
 		if result.Value != nil && result.Value.More && len(results) > 1 {
 			q.Names = ranked(rows, q.List)
@@ -41,6 +45,7 @@ func rankTopics(read func(listQuery) map[string]nodeResult[nodePage], q listQuer
 			break
 		}
 	}
+
 	names := ranked(rows, q.List)
 	for _, name := range names[min(from, len(names)):min(to, len(names))] {
 		page.Rows = append(page.Rows, rows[name])
@@ -59,13 +64,14 @@ func ranked(rows map[string]mergedRow, list string) []string {
 	for name, row := range rows {
 		for _, value := range row {
 			var l load
-			_ = json.Unmarshal(value, &l)
-			if list != topicRanking+"rate" { // a malformed row ranks last
+			_ = json.Unmarshal(value, &l) // a malformed row ranks last
+			if list != topicRanking+"rate" {
 				l.Rate = 0
 			}
 			loads[name] = load{loads[name].Subscribers + l.Subscribers, max(loads[name].Rate, l.Rate)}
 		}
 	}
+
 	return slices.SortedFunc(maps.Keys(loads), func(a, b string) int {
 		x, y := loads[a], loads[b]
 		return cmp.Or(cmp.Compare(y.Rate, x.Rate), cmp.Compare(y.Subscribers, x.Subscribers), strings.Compare(a, b))

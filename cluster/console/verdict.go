@@ -29,11 +29,13 @@ func mergeSharedReasons(nodes []NodeStatus) {
 		return
 	}
 	self := &nodes[at]
+
 	for i := range self.Reasons {
 		r := &self.Reasons[i]
 		if !slices.Contains(sharedCodes, r.Code) {
 			continue
 		}
+
 		key := subject(*r)
 		var also []string
 		for j := range nodes {
@@ -46,6 +48,7 @@ func mergeSharedReasons(nodes []NodeStatus) {
 				}
 			}
 		}
+
 		if len(also) > 0 {
 			r.Text += fmt.Sprintf(" (also reported by %s)", listNames(also))
 		}
@@ -67,6 +70,7 @@ func addDisagreements(nodes []NodeStatus, results map[string]nodeResult[report])
 	for _, n := range nodes {
 		names[n.ID] = cmp.Or(n.Name, n.ID)
 	}
+
 	for i := range nodes {
 		n := &nodes[i]
 		var by []string
@@ -83,6 +87,7 @@ func addDisagreements(nodes []NodeStatus, results map[string]nodeResult[report])
 				}
 			}
 		}
+
 		if len(by) > 0 {
 			slices.Sort(by)
 			n.add(Reason{
@@ -106,6 +111,9 @@ func verdictOf(nodes []NodeStatus) Verdict {
 	found := 0
 	weight := 0
 	worst := Verdict{Level: "green"}
+
+	// note considers one problem. The level decides its weight. A problem of the configuration
+	// weighs less than the others of its level, and more than any of a lower one.
 	note := func(level, code, text, remedy string) {
 		w := 2 * rank[level]
 		if w > 0 {
@@ -117,17 +125,20 @@ func verdictOf(nodes []NodeStatus) Verdict {
 		if w <= weight {
 			return
 		}
+
 		if remedy != "" {
 			text += ": " + remedy
 		}
 		worst = Verdict{level, text}
 		weight = w
 	}
+
 	for _, n := range nodes {
 		name := cmp.Or(n.Name, n.ID)
 		if n.State == "alive" || n.State == "suspect" || n.State == "draining" {
 			present++
 		}
+
 		for _, r := range n.Reasons {
 			text := r.Text
 			if !strings.HasPrefix(text, name+" ") {
@@ -142,6 +153,7 @@ func verdictOf(nodes []NodeStatus) Verdict {
 			note("amber", "", name+" does not respond to the console: "+n.Error, "")
 		}
 	}
+
 	switch {
 	case worst.Level == "green":
 		worst.Text = fmt.Sprintf("%d of %d nodes are healthy", present, len(nodes))

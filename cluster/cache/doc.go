@@ -32,7 +32,7 @@
 //
 // # Not guaranteed
 //
-// A node of an earlier release serves its entries while it is cut off. Without SQLDiscovery, so does
+// A node of release 0.1.0 serves its entries while it is cut off. Without SQLDiscovery, so does
 // one behind a firewall that makes it look dead. In a one-way partition, a PostBulk message can
 // reach a failed member before the invalidation does. A node that has lost the database does not
 // learn of a new one that cannot connect to it. A change that a member commits after it was declared

@@ -11,10 +11,11 @@ import (
 	"github.com/nines-go/nines/internal/nilcheck"
 )
 
-// serverMemory is after how many responses of others a server counts as gone.
+// serverMemory is the number of responses from other servers after which a server counts as gone.
 const serverMemory = 30
 
-// serverTimeout keeps a lost server from hiding its successor.
+// serverTimeout bounds one query, so that a server that no longer responds does not hide its
+// successor.
 const serverTimeout = 3 * time.Second
 
 func checkDB(db cluster.DB) []error {
@@ -40,10 +41,12 @@ func (inv *Invalidator) watchDatabase() {
 	servers := recentServers{ages: map[string]int{}}
 	ctx := connbudget.Poll(context.Background())
 
-	// Loads use the program's pool, which can follow a failover later than a background pool.
+	// Loads use the program's pool, which can follow a failover later than a background pool. While
+	// programLags is set, entries may still come from the old server, so the cache is emptied again
+	// once that pool has followed.
 	programLags := false
 	for ; query != "" && !inv.closed.Load() && inv.cfg.Node.Alive() != nil; time.Sleep(watchInterval) {
-		server := askServer(ctx, pool, query)
+		server := identifyServer(ctx, pool, query)
 		if server == "" {
 			continue
 		}
@@ -52,7 +55,7 @@ func (inv *Invalidator) watchDatabase() {
 		changed := servers.changed(server)
 		if changed && !first {
 			programLags = connbudget.HasBackground(pool.DB)
-		} else if programLags && askServer(connbudget.OnProgramPool(ctx), pool, query) == server {
+		} else if programLags && identifyServer(connbudget.OnProgramPool(ctx), pool, query) == server {
 			programLags = false
 			changed = true
 		}
@@ -67,15 +70,17 @@ func (inv *Invalidator) watchDatabase() {
 // failover every second.
 type recentServers struct {
 	ages     map[string]int // responses since each server's last
-	returned bool           // a known server has followed another since the last change
+	returned bool           // since the last change, a known server has followed another one
 }
 
-// changed records a response, and reports whether it shows a failover. The return of a known server
-// counts only once another is gone.
+// changed records a response, and reports whether it shows a failover. An unknown server always
+// does. The return of a known one may be the work of a pooler, so it counts only once another
+// server is gone.
 func (r *recentServers) changed(server string) bool {
 	age, known := r.ages[server]
 	r.returned = r.returned || age > 0
 	changed := !known
+
 	delete(r.ages, server)
 	for other := range r.ages {
 		r.ages[other]++
@@ -84,12 +89,14 @@ func (r *recentServers) changed(server string) bool {
 			changed = changed || r.returned
 		}
 	}
+
 	r.ages[server], r.returned = 0, r.returned && !changed
 	return changed
 }
 
-// askServer returns "" if the query fails, so that the entries stay in use during an outage.
-func askServer(ctx context.Context, pool connbudget.Pool, query string) string {
+// identifyServer returns the identity of the server that pool reaches. It returns "" if the query
+// fails, so that the entries stay in use during an outage.
+func identifyServer(ctx context.Context, pool connbudget.Pool, query string) string {
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
 

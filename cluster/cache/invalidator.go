@@ -14,6 +14,7 @@ import (
 )
 
 // watchInterval is how often Run looks for a possible loss of which the Node sent no notification.
+// It is also the interval of watchDatabase, and of the attempts of sendDeferred.
 const watchInterval = time.Second
 
 // InvalidatorConfig configures NewInvalidator. Node, Name and Flush are required.
@@ -81,6 +82,7 @@ func NewInvalidator(cfg InvalidatorConfig) (*Invalidator, error) {
 	if cfg.MaxTags < 0 {
 		errs = append(errs, fmt.Errorf("cache: MaxTags %d is negative; use 0 for the default of %d", cfg.MaxTags, defaultMaxTags))
 	}
+
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
@@ -105,6 +107,7 @@ func newInvalidator(cfg InvalidatorConfig) *Invalidator {
 		cfg:  cfg,
 		view: view{node: cfg.Node, topic: "nines.cache." + cfg.Name, changed: make(chan struct{}, 1)},
 	}
+
 	inv.view.arbiter = serving.Of(cfg.Node)
 	inv.view.changed <- struct{}{} // make the first call of Usable read the view
 	inv.stop = []func(){cfg.Node.Notify(inv.view.changed), cfg.Node.HandleInline(inv.view.topic, inv.handle)}
@@ -116,10 +119,12 @@ func newInvalidator(cfg InvalidatorConfig) *Invalidator {
 // jobs can still invalidate entries while the process shuts down.
 func (inv *Invalidator) Run(ctx context.Context) error {
 	inv.running.Store(true)
+
 	changed := make(chan struct{}, 1)
 	defer inv.cfg.Node.Notify(changed)()
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
+
 	for {
 		inv.Usable()
 		select {
@@ -140,6 +145,7 @@ func (inv *Invalidator) Close() error {
 	if inv.closed.Swap(true) {
 		return nil
 	}
+
 	for _, stop := range inv.stop {
 		stop()
 	}
@@ -156,6 +162,8 @@ func (inv *Invalidator) Usable() bool {
 	if !inv.view.current(epoch) && !inv.closed.Load() {
 		inv.mu.Lock()
 		defer inv.mu.Unlock()
+
+		// The cache is emptied whenever the state that it depends on has changed.
 		inv.view.update(func() { inv.applyLocked(invalidation{all: true}) })
 		if inv.cfg.DB != nil && inv.view.usable.Load() {
 			inv.watched.Do(func() { go inv.watchDatabase() })
@@ -184,6 +192,7 @@ func (inv *Invalidator) BeginTaggedLoad(key string) (keep func(store func(), tag
 	inv.mu.Lock()
 	mark := inv.recent.mark()
 	inv.mu.Unlock()
+
 	return func(store func(), tags ...string) {
 		usable := inv.Usable()
 		inv.mu.Lock()
@@ -192,10 +201,12 @@ func (inv *Invalidator) BeginTaggedLoad(key string) (keep func(store func(), tag
 			inv.discarded.Add(1)
 			return
 		}
+
 		if inv.cfg.Evict != nil { // otherwise every invalidation calls Flush
 			inv.tagged.add(key, tags)
 		}
 		store()
+
 		for inv.tagged.pairs > inv.cfg.MaxTags {
 			inv.evictTagLocked(inv.tagged.anyTag())
 		}
@@ -236,22 +247,29 @@ func (inv *Invalidator) InvalidateAll(ctx context.Context) error {
 	return inv.send(ctx, invalidation{all: true})
 }
 
+// send applies m on this node, and then on all others.
 func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 	if err := inv.Check(ctx); err != nil {
 		return err
 	}
+
 	inv.apply(m)
 	inv.sent.Add(1)
+
+	// Startup code would wait for the Node to join, which it does only after that code has
+	// returned.
 	if n := inv.cfg.Node; inv.cfg.DeferAtStartup && !inv.running.Load() && n.Alive() == nil &&
 		!errors.Is(n.Check(ctx), cluster.ErrClosed) {
 		inv.deferred.Do(func() { go inv.sendDeferred() })
 		return nil
 	}
+
 	defer inv.view.arbiter.WarnIfNotRun()()
 	err := inv.view.broadcast(ctx, m.encode())
 	if err == nil {
 		return nil
 	}
+
 	inv.unconfirmed.Add(1)
 	if _, ok := err.(*cluster.PeersError); ok {
 		return err // callers may assert its type
@@ -284,6 +302,8 @@ func (inv *Invalidator) apply(m invalidation) {
 	inv.applyLocked(m)
 }
 
+// applyLocked removes the entries that m selects. If the program has no function for that kind of
+// invalidation, it empties the cache.
 func (inv *Invalidator) applyLocked(m invalidation) {
 	switch {
 	case m.prefix != "" && inv.cfg.EvictPrefix != nil:

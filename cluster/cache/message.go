@@ -21,8 +21,8 @@ type invalidation struct {
 const (
 	opKeys   = 1
 	opAll    = 2
-	opPrefix = 3 // the first two releases treat it as opAll
-	opTags   = 4 // the first three releases treat it as opAll
+	opPrefix = 3 // releases before 0.1.1 treat it as opAll
+	opTags   = 4 // releases before 0.1.2 treat it as opAll
 )
 
 func (m invalidation) encode() []byte {
@@ -32,6 +32,7 @@ func (m invalidation) encode() []byte {
 	case m.prefix != "":
 		return append([]byte{opPrefix}, m.prefix...)
 	}
+
 	b := []byte{opKeys}
 	if m.tags {
 		b[0] = opTags
@@ -51,6 +52,7 @@ func decodeInvalidation(b []byte) (m invalidation) {
 	if len(b) == 0 || (b[0] != opKeys && b[0] != opTags) {
 		return invalidation{all: true}
 	}
+
 	m.tags = b[0] == opTags
 	for b = b[1:]; len(b) > 0; {
 		size, n := binary.Uvarint(b)

@@ -6,6 +6,7 @@ import (
 	"github.com/nines-go/nines/internal/serving"
 )
 
+// Package ha gets the part of a Cache in this way, which needs no exported method.
 func init() {
 	serving.NewCachePart = func(cache any) any { return cache.(interface{ newPart() *part }).newPart() }
 }

@@ -17,6 +17,7 @@ type recent struct {
 	ring []pattern // nil until the first call of mark
 }
 
+// A pattern is one invalidated key, prefix or tag. The empty prefix stands for all entries.
 type pattern struct {
 	text     string
 	isPrefix bool
@@ -35,10 +36,12 @@ func (r *recent) mark() uint64 {
 	return r.next
 }
 
+// add records an invalidation. Before the first mark, there is no load that it could overlap.
 func (r *recent) add(m invalidation) {
 	if r.ring == nil {
 		return
 	}
+
 	put := func(text string, isPrefix bool) {
 		if len(text) > recentBytes {
 			text = text[:recentBytes]
@@ -47,6 +50,7 @@ func (r *recent) add(m invalidation) {
 		r.ring[r.next%recentSize] = pattern{strings.Clone(text), isPrefix, m.tags}
 		r.next++
 	}
+
 	if m.all || m.prefix != "" {
 		put(m.prefix, true)
 	}
@@ -58,8 +62,9 @@ func (r *recent) add(m invalidation) {
 // covers reports whether key or one of its tags may have been invalidated since mark.
 func (r *recent) covers(mark uint64, key string, tags []string) bool {
 	if r.next-mark > recentSize {
-		return true
+		return true // Some patterns since mark have been overwritten.
 	}
+
 	for i := mark; i < r.next; i++ {
 		if p := r.ring[i%recentSize]; (p.isTag && slices.ContainsFunc(tags, p.matches)) || (!p.isTag && p.matches(key)) {
 			return true

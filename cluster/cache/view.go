@@ -11,9 +11,9 @@ import (
 	"github.com/nines-go/nines/internal/serving"
 )
 
-// view makes the two decisions that depend on the state of the cluster: whether this node may
-// answer from its cache, and which members must acknowledge an invalidation. They belong together,
-// because a member that is not waited for must not answer from its cache.
+// view makes the two decisions that depend on the state of the cluster: whether this node may serve
+// from its cache, and which members must acknowledge an invalidation. They belong together, because
+// a member that is not waited for must not serve from its cache.
 type view struct {
 	node    *cluster.Node
 	arbiter serving.Arbiter
@@ -56,6 +56,7 @@ func (v *view) current(epoch uint64) bool {
 func (v *view) update(flush func()) {
 	v.updating.Store(true)
 	defer v.updating.Store(false)
+
 	n := v.node
 	state := v.last
 	select {
@@ -67,23 +68,28 @@ func (v *view) update(flush func()) {
 	state.pause = n.Tag(n.ID(), cluster.TagPaused)
 	state.losses = v.losses()
 	state.epoch, _ = v.arbiter.Authority()
+
 	if state != v.last {
 		v.usable.Store(false) // in case flush panics
 		flush()
 	}
+
 	v.last = state
 	v.lost.Store(state.losses)
 	v.epoch.Store(state.epoch)
 	v.usable.Store(state.usable())
 }
 
-// broadcast sends an invalidation to the other members, and waits for those that may answer from
+// broadcast sends an invalidation to the other members, and waits for those that may serve from
 // their caches.
 func (v *view) broadcast(ctx context.Context, payload []byte) error {
 	if err := settled.Wait(ctx, v.node); err != nil {
 		return err
 	}
-	// A failed member that returns meanwhile ends AwaitExclusive, but may not have read its queue yet.
+
+	// AwaitExclusive waits until the members that have failed can no longer be using their caches.
+	// It also ends if such a member returns meanwhile, although that one may not have handled the
+	// queued message yet. The return changes Absences, so another round sends it a request.
 	var done sync.Map
 	for {
 		absences := v.node.Absences()
@@ -107,7 +113,8 @@ func (v *view) requestMembers(ctx context.Context, payload []byte, done *sync.Ma
 	var mu sync.Mutex
 	failed := map[string]error{}
 	var wg sync.WaitGroup
-	// unlike Alive, this includes members that are about to be alive
+
+	// Unlike Alive, Members includes the members that are about to be alive.
 	for _, m := range n.Members() {
 		switch m.State {
 		case cluster.FateFailed:
@@ -121,6 +128,7 @@ func (v *view) requestMembers(ctx context.Context, payload []byte, done *sync.Ma
 		if _, ok := done.Load(m.ID); ok || m.ID == n.ID() {
 			continue
 		}
+
 		wg.Go(func() {
 			if err := v.requestMember(ctx, m.ID, payload); err == nil {
 				done.Store(m.ID, true)
@@ -131,6 +139,7 @@ func (v *view) requestMembers(ctx context.Context, payload []byte, done *sync.Ma
 			}
 		})
 	}
+
 	wg.Wait()
 	for _, err := range failed {
 		if errors.Is(err, cluster.ErrClosed) {
@@ -147,9 +156,13 @@ func (v *view) requestMembers(ctx context.Context, payload []byte, done *sync.Ma
 // nil if the member has gone or has no such cache.
 func (v *view) requestMember(ctx context.Context, id string, payload []byte) error {
 	n := v.node
+
+	// The request must not wait for a member that is declared failed, so it watches the view. The
+	// first signal covers a failure before the call of Notify.
 	changed := make(chan struct{}, 1)
-	changed <- struct{}{} // it may have failed before Notify was called
+	changed <- struct{}{}
 	defer n.Notify(changed)()
+
 	requestCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan error, 1)
@@ -159,6 +172,7 @@ func (v *view) requestMember(ctx context.Context, id string, payload []byte) err
 		done <- err
 	})
 	defer wg.Wait()
+
 	for {
 		select {
 		case err := <-done:

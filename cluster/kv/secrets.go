@@ -16,7 +16,9 @@ import (
 )
 
 const (
-	maxIssued      = 32 // Programs read their keys at startup, and each costs a query per interval.
+	// maxIssued is how many secrets Run checks. Programs read their keys at startup, and each costs
+	// a query per interval.
+	maxIssued      = 32
 	secretInterval = 10 * time.Second
 )
 
@@ -35,17 +37,21 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 	case s.tx != nil:
 		return nil, fmt.Errorf("kv: secret %q: call Secret outside the transaction", name)
 	}
-	id := secretID{"secret" + s.namespace, name} // no call of Namespace gives this
+
+	// No call of Namespace gives this namespace, because it does not begin with a slash.
+	id := secretID{"secret" + s.namespace, name}
 	var server string
 	if s.issued.accepts(id) {
-		server, _ = s.server(ctx) // After a failure, Run asks again.
+		server, _ = s.server(ctx) // After a failure, Run repeats the query.
 	}
+
 	secret, err := s.readSecret(ctx, id)
 	if errors.Is(err, ErrNotFound) {
 		secret = make([]byte, size)
 		rand.Read(secret)
 		secret, err = s.addSecret(ctx, id, secret)
 	}
+
 	switch {
 	case err != nil:
 		return nil, err
@@ -53,16 +59,20 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 		return nil, fmt.Errorf("kv: secret %q has %d bytes, not %d: use that size or a new name",
 			name, len(secret), size)
 	}
+
 	s.issued.add(id, issuedSecret{bytes.Clone(secret), server})
 	return secret, nil
 }
 
-// readSecret returns the stored secret, after storing it again if a failover has lost it.
+// readSecret returns the stored secret, after storing it again if a failover has lost it. A row
+// that is missing from the same server was deleted on purpose, for example because the secret has
+// leaked.
 func (s *Store) readSecret(ctx context.Context, id secretID) ([]byte, error) {
 	secret, err := (&Store{shared: s.shared, namespace: id.namespace}).Get(ctx, id.name)
 	if !errors.Is(err, ErrNotFound) {
 		return secret, err
 	}
+
 	if used := s.issued.all()[id]; used.server != "" {
 		if server, err := s.server(ctx); err != nil {
 			return nil, err
@@ -88,6 +98,7 @@ func (s *Store) server(ctx context.Context) (string, error) {
 	if query == "" {
 		return "", nil
 	}
+
 	return connbudget.Await(ctx, secretInterval, func(ctx context.Context) (server string, err error) {
 		err = s.table.Retry(ctx, func(q expiring.Querier) error {
 			_, err := expiring.ScanRow(ctx, q, query, nil, &server)
@@ -97,17 +108,21 @@ func (s *Store) server(ctx context.Context) (string, error) {
 	})
 }
 
-// restoreSecrets compares the secrets in use with the table. Check reports an outage by itself.
+// restoreSecrets compares the secrets in use with the table, stores those again that a failover has
+// lost, and records a difference for Check. It ignores errors, because Check reports an outage by
+// itself.
 func (s *Store) restoreSecrets(ctx context.Context) {
 	ctx = connbudget.Housekeeping(ctx)
 	issued := s.issued.all()
 	if len(issued) == 0 {
 		return
 	}
+
 	server, err := s.server(ctx)
 	if err != nil {
 		return
 	}
+
 	var conflict error
 	for id, used := range issued {
 		stored, err := connbudget.Await(ctx, secretInterval, func(ctx context.Context) ([]byte, error) {
@@ -116,6 +131,7 @@ func (s *Store) restoreSecrets(ctx context.Context) {
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return
 		}
+
 		used.server = server
 		if !bytes.Equal(stored, used.value) {
 			used.server = ""

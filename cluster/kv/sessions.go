@@ -40,14 +40,20 @@ func (s *SessionStore) DeleteCtx(ctx context.Context, token string) error {
 // AllCtx returns the data of all unexpired sessions by token.
 func (s *SessionStore) AllCtx(ctx context.Context) (map[string][]byte, error) {
 	v := s.values
+
 	all := map[string][]byte{}
+
+	// A name is the namespace, a zero byte and the key, so this range holds exactly the namespace.
 	first, end := v.name(""), []byte(v.namespace+"\x01")
+
 	_, err := v.run(ctx, "list sessions", v.repeatable, func(q expiring.Querier) (bool, error) {
 		rows, err := q.QueryContext(ctx, v.sql.list, first, end)
 		if err != nil {
 			return false, err
 		}
 		defer rows.Close()
+
+		// The statement may be repeated, so each attempt starts with an empty map.
 		for clear(all); rows.Next(); {
 			var name, data []byte
 			if err := rows.Scan(&name, &data); err != nil {
@@ -57,6 +63,7 @@ func (s *SessionStore) AllCtx(ctx context.Context) (map[string][]byte, error) {
 		}
 		return true, rows.Err()
 	})
+
 	if err != nil {
 		return nil, err
 	}

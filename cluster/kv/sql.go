@@ -22,6 +22,7 @@ func newStatements(t *expiring.Table) statements {
 		insert = `INSERT INTO nines_kv (name, value, expires_us) VALUES (?, ?, {now}+?) `
 		upsert = insert + `ON CONFLICT (name) DO UPDATE SET value=excluded.value, expires_us=excluded.expires_us`
 	)
+
 	s := statements{
 		mysql:  t.Dialect == dialect.MySQL,
 		get:    t.SQL(`SELECT value FROM nines_kv` + live),
@@ -37,11 +38,13 @@ func newStatements(t *expiring.Table) statements {
 	if !s.mysql {
 		return s
 	}
+
 	s.set = t.SQL(insert + `ON DUPLICATE KEY UPDATE value=VALUES(value), expires_us=VALUES(expires_us)`)
 	// With clientFoundRows, the row count is 1 both for an insert and for a row that stays as it is.
 	// The latter therefore reports an insert ID.
 	s.add = t.SQL(insert + `ON DUPLICATE KEY UPDATE value=IF(expires_us<={now}, VALUES(value), value),
 		expires_us=IF(expires_us<={now}, VALUES(expires_us), expires_us*LAST_INSERT_ID(1))`)
+
 	if !t.MariaDB {
 		s.take = ""
 		s.lock = s.get + ` FOR UPDATE`
@@ -60,10 +63,12 @@ func changes(ctx context.Context, q expiring.Querier, query string, args ...any)
 	return n > 0, err
 }
 
+// addRow runs the statement add, and reports whether it has stored the value.
 func (s *statements) addRow(ctx context.Context, q expiring.Querier, args ...any) (bool, error) {
 	if !s.mysql {
 		return changes(ctx, q, s.add, args...)
 	}
+
 	result, err := q.ExecContext(ctx, s.add, args...)
 	if err != nil {
 		return false, err
@@ -72,11 +77,15 @@ func (s *statements) addRow(ctx context.Context, q expiring.Querier, args ...any
 	return kept == 0, err
 }
 
+// takeRow deletes the row called name, and reports whether this call has got its value.
 func (s *statements) takeRow(ctx context.Context, q expiring.Querier, name []byte, value *[]byte) (bool, error) {
 	if s.take != "" {
 		return expiring.ScanRow(ctx, q, s.take, []any{name}, value)
 	}
-	for { // a locking read sees the newest value, even in a transaction with an older snapshot
+
+	// MySQL reads the value and then deletes the row if that is unchanged. A locking read sees the
+	// newest value, even in a transaction with an older snapshot.
+	for {
 		if found, err := expiring.ScanRow(ctx, q, s.lock, []any{name}, value); err != nil || !found {
 			return false, err
 		}

@@ -89,10 +89,12 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	case cfg.SweepInterval < 10*time.Millisecond:
 		return nil, fmt.Errorf("kv: Config.SweepInterval is %v: use at least 10ms", cfg.SweepInterval)
 	}
+
 	table, err := expiring.Open(ctx, cfg.DB, "nines_kv", Migrations())
 	if err != nil {
 		return nil, fmt.Errorf("kv: open: %w", err)
 	}
+
 	sweeper := expiring.NewSweeper(table, cfg.SweepInterval, cmp.Or(cfg.Logger, slog.Default()))
 	return &Store{shared: &shared{
 		table:    table,
@@ -124,6 +126,8 @@ func (s *Store) Namespace(name string) *Store {
 func (s *Store) WithTx(tx Tx) *Store {
 	derived := *s
 	derived.tx = tx
+
+	// A value that can begin a transaction is a pool or a connection, and not a transaction itself.
 	_, begins := tx.(interface {
 		BeginTx(context.Context, *sql.TxOptions) (*sql.Tx, error)
 	})
@@ -163,6 +167,7 @@ func (s *Store) Check(ctx context.Context) error {
 	if err != nil {
 		return health.Warning(fmt.Errorf("kv: cannot read shared values: %w", err), "check the database")
 	}
+
 	if err := cmp.Or(s.writing.Check("kv: no write"), s.reading.Check("kv: no read")); err != nil {
 		return err
 	}

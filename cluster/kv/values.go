@@ -70,7 +70,7 @@ func (s *Store) CompareAndSwap(
 // Delete deletes the value of key. It is no error if there is none.
 func (s *Store) Delete(ctx context.Context, key string) error {
 	if len(key) > maxKey && s.misuse == nil {
-		return nil
+		return nil // It cannot have been stored.
 	}
 	_, err := s.write(ctx, "delete", s.repeatable, key, nil, 0, func(q expiring.Querier, _ int64) (bool, error) {
 		return changes(ctx, q, s.sql.delete, s.name(key))
@@ -109,6 +109,7 @@ func (s *Store) run(
 	default:
 		ok, err = p(ctx, fn)
 	}
+
 	if err != nil {
 		s.failures.Add(1)
 		return false, fmt.Errorf("kv: %s: %w", op, err)
@@ -116,6 +117,7 @@ func (s *Store) run(
 	return ok, nil
 }
 
+// read calls fn, which reports whether it has found a value, and counts the result.
 func (s *Store) read(
 	ctx context.Context, op string, p policy, key string, fn func(expiring.Querier, *[]byte) (bool, error),
 ) (value []byte, err error) {
@@ -163,6 +165,7 @@ func (s *Store) write(ctx context.Context, op string, p policy, key string, valu
 	case ttl == 0:
 		us = forever
 	}
+
 	s.writes.Add(1)
 	var ok bool
 	var err error

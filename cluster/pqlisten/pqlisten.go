@@ -57,6 +57,7 @@ func validate(dataSource string) (err error) {
 	if reason := datasource.Mismatch(dialect.Postgres, dataSource); reason != "" {
 		return errors.New("the data source " + reason)
 	}
+
 	defer func() {
 		// lib/pq v1.10 panics if a variable such as PGSERVICE is set, which pgx accepts.
 		if refusal := recover(); refusal != nil {
@@ -76,6 +77,9 @@ func (l *Listener) Listen(ctx context.Context, channel string, ready func(), not
 	if l.dataSource == "" {
 		return errors.New("pqlisten: the Listener has no data source: get it from New")
 	}
+
+	// lib/pq would reconnect by itself. Any event but the first connection ends the session
+	// instead, which closes conn.
 	session, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	conn := pq.NewDialListener(dialUntil(session), l.dataSource, reconnectInterval, reconnectInterval,
@@ -85,6 +89,7 @@ func (l *Listener) Listen(ctx context.Context, channel string, ready func(), not
 			}
 		})
 	context.AfterFunc(session, func() { conn.Close() })
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := conn.Listen(channel); err != nil {
@@ -93,12 +98,15 @@ func (l *Listener) Listen(ctx context.Context, channel string, ready func(), not
 			ready()
 		}
 	})
+
+	// lib/pq closes the channel after conn.Close, and sends nil to signal a reconnection.
 	for n := range conn.Notify {
 		if n != nil {
 			notified(n.Extra)
 		}
 	}
 	wg.Wait()
+
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -53,7 +53,8 @@ func (l Limit) rule() rule {
 	return r
 }
 
-// A call asks for cost tokens of a rule. Pending tokens must be settled.
+// A call requests cost tokens of a rule. If pending is set, it belongs to an Attempt, and its
+// tokens must be settled afterwards.
 type call struct {
 	rule
 	cost    int64
@@ -83,6 +84,7 @@ func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {
 	if err := limit.validate(); err != nil {
 		return Result{}, err
 	}
+
 	t, wait, err := l.take(ctx, limit.call(false))
 	if err != nil {
 		return Result{}, err
@@ -103,6 +105,7 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 	if len(limits) == 0 || try == nil {
 		return Result{}, errors.New("ratelimit: Attempt needs a function and at least one Limit")
 	}
+
 	calls := make([]call, len(limits))
 	for i, limit := range limits {
 		if err := limit.validate(); err != nil {
@@ -110,10 +113,14 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 		}
 		calls[i] = limit.call(true)
 	}
+
+	// A refusal that this node already knows of saves the statements that would take the other
+	// limits' tokens and return them.
 	resets := l.resets.seen.Load()
 	if wait := l.memory.refusal(calls, resets); wait > 0 && !l.resets.since(ctx, resets) {
 		return l.count(wait, false), nil
 	}
+
 	var tokens []token
 	failed := false
 	defer func() {
@@ -121,6 +128,7 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 			l.settle(t, failed)
 		}
 	}()
+
 	for _, c := range calls {
 		t, wait, err := l.take(ctx, c)
 		if err != nil {
@@ -131,18 +139,21 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 		}
 		tokens = append(tokens, t)
 	}
+
 	result := l.count(0, slices.ContainsFunc(tokens, func(t token) bool { return t.source == fromNode }))
 	failed = true // if try panics
 	failed = !try()
 	return result, nil
 }
 
-// count records a decision in the statistics. The call is allowed if wait is 0.
+// count records a decision in the statistics, and returns it. The call is allowed if wait is 0.
+// alone says that the database has not counted it.
 func (l *Limiter) count(wait time.Duration, alone bool) Result {
 	if wait > 0 {
 		l.refused.Add(1)
 		return Result{RetryAfter: wait}
 	}
+
 	l.allowed.Add(1)
 	if alone {
 		l.alone.Add(1)
@@ -158,7 +169,8 @@ func (l *Limiter) take(ctx context.Context, c call) (token, time.Duration, error
 		switch d := l.memory.decide(c, resets, l.db.usable); {
 		case d.batch > 0:
 			return l.fetch(ctx, d.entry, c, d.batch, resets)
-		case d.wait > 0 && l.resets.since(ctx, resets): // the refusal may be out of date
+		case d.wait > 0 && l.resets.since(ctx, resets):
+			// A Reset may have ended the refusal, so decide again.
 		case d.inFlight == nil:
 			return d.token, d.wait, nil
 		default:
@@ -181,10 +193,14 @@ func (l *Limiter) fetch(ctx context.Context, e *entry, c call, batch int64, rese
 			l.memory.abandon(e)
 			return
 		}
+
 		d := l.memory.record(e, c, g, err == nil, resets)
 		select {
 		case decided <- d:
 		case <-ctx.Done():
+			// The caller has left, so its token is unused. A pending token, or one of a sliding
+			// rule, is returned to the database. Any other stays counted there, and goes to this
+			// node's next call.
 			if d.wait == 0 && (c.pending || c.slides()) {
 				l.settle(d.token, false)
 			} else if d.wait == 0 {
@@ -192,6 +208,7 @@ func (l *Limiter) fetch(ctx context.Context, e *entry, c call, batch int64, rese
 			}
 		}
 	}()
+
 	select {
 	case d := <-decided:
 		return d.token, d.wait, nil

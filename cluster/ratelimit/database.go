@@ -38,9 +38,10 @@ type database struct {
 	statements, failures atomic.Int64
 }
 
+// An outage is a period in which the node enforces the limits alone.
 type outage struct {
-	err   error
-	tried time.Time
+	err   error     // of the last statement that failed
+	tried time.Time // when a statement last failed, or usable last admitted a call
 }
 
 func newDatabase(t *expiring.Table, timeout time.Duration, log *slog.Logger) *database {
@@ -48,6 +49,7 @@ func newDatabase(t *expiring.Table, timeout time.Duration, log *slog.Logger) *da
 	if t.Dialect == dialect.SQLite { // it has one writer, and those that wait for it poll
 		slots = 1
 	}
+
 	return &database{
 		table:   t,
 		sql:     newStatements(t),
@@ -78,6 +80,7 @@ func (d *database) settle(t token, left time.Duration, keep bool) {
 	if left <= 0 || d.outage.Load() != nil {
 		return
 	}
+
 	end := time.Now().Add(left)
 	_, _ = d.run(context.Background(), func(ctx context.Context, q expiring.Querier) (grant, error) {
 		if t.slides() {
@@ -95,6 +98,7 @@ func (d *database) run(ctx context.Context, op operation[grant]) (grant, error) 
 		return grant{}, err
 	}
 	defer d.release()
+
 	d.statements.Add(1)
 	g, err := send(context.WithoutCancel(ctx), d, op)
 	d.report(err)
@@ -108,11 +112,16 @@ func (d *database) acquire(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return errAbandoned
 	}
+
 	select {
 	case d.slots <- struct{}{}:
 	case <-ctx.Done():
 		return errAbandoned
 	}
+
+	// If a statement has failed during the wait, this one would probably only time out too. An
+	// outage that is unchanged does not count, because usable admits a call now and then to test
+	// it.
 	if o := d.outage.Load(); o != nil && o != before {
 		d.release()
 		return errOutage
@@ -131,6 +140,7 @@ func read[T any](ctx context.Context, d *database, op operation[T]) (T, bool) {
 	return v, err == nil
 }
 
+// send runs op within the timeout. It takes no slot, and does not report the result.
 func send[T any](ctx context.Context, d *database, op operation[T]) (T, error) {
 	return connbudget.Await(ctx, d.timeout, func(ctx context.Context) (v T, err error) {
 		err = d.table.Retry(ctx, func(q expiring.Querier) (err error) {
@@ -149,6 +159,7 @@ func (d *database) report(err error) {
 		}
 		return
 	}
+
 	d.failures.Add(1)
 	if d.outage.Swap(&outage{err, time.Now()}) == nil {
 		d.log.Warn("ratelimit: the database failed, so this node enforces the limits alone", "error", err)
@@ -164,10 +175,12 @@ func (d *database) report(err error) {
 func (d *database) watch(ctx context.Context) {
 	d.watchers.Add(1)
 	defer d.watchers.Add(-1)
+
 	probe := func(ctx context.Context, q expiring.Querier) (grant, error) {
 		return d.sql.takeTokens(ctx, q, call{rule: rule{max: 1, interval: time.Second}, cost: 1}, 1)
 	}
 	probeCtx := connbudget.OnProgramPool(connbudget.WithTask(ctx, "probe")) // The calls use that pool.
+
 	for backoff.Sleep(ctx, probeInterval) == nil {
 		if d.outage.Load() == nil {
 			select {

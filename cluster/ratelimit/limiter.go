@@ -69,6 +69,7 @@ func Open(ctx context.Context, cfg Config) (*Limiter, error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Second)
 	cfg.MaxKeys = cmp.Or(cfg.MaxKeys, 100_000)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+
 	var errs []error
 	if nilcheck.IsNil(cfg.DB) {
 		errs = append(errs, errors.New("ratelimit: Config.DB is nil: pass an open database"))
@@ -82,10 +83,12 @@ func Open(ctx context.Context, cfg Config) (*Limiter, error) {
 	if errs != nil {
 		return nil, errors.Join(errs...)
 	}
+
 	table, err := expiring.Open(ctx, cfg.DB, "nines_rate_limits", Migrations())
 	if err != nil {
 		return nil, fmt.Errorf("ratelimit: open: %w", err)
 	}
+
 	db := newDatabase(table, cfg.Timeout, cfg.Logger)
 	return &Limiter{
 		db:      db,
@@ -102,6 +105,7 @@ func (l *Limiter) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { l.sweeper.Run(ctx) })
 	wg.Go(func() { l.db.watch(ctx) })
+
 	for backoff.Sleep(ctx, sweepInterval) == nil {
 		l.memory.prune()
 	}

@@ -35,13 +35,14 @@ type entry struct {
 	refusedUntil time.Duration // the database lacks refusedCost tokens before this time
 	refusedCost  int64
 	resets       uint64        // no reset up to this resetWatcher.seen has outdated the entry
-	recheck      time.Duration // the last delay before asking again about pending tokens
+	recheck      time.Duration // the last delay before querying again about pending tokens
 
 	batch, spent int64         // size of the last request, and the tokens used since
 	requested    time.Duration // time of the last request
 	inFlight     chan struct{} // closed when the current request ends; nil if there is none
 }
 
+// A source says who has counted a token.
 type source int
 
 const (
@@ -75,11 +76,14 @@ func newMemory(maxKeys int) *memory {
 func (m *memory) now() time.Duration { return time.Since(m.start) }
 
 // decide decides on one call as far as it can without the database. A pending token never comes
-// from a batch. It calls usable only if it needs the database. A refusal from before the last of
-// resets holds only during an outage.
+// from a batch. decide calls usable only if it needs the database.
+//
+// resets is the current value of resetWatcher.seen. A refusal that is older than that may have been
+// ended by a Reset, so it holds only during an outage.
 func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	now, e := m.now(), m.entries[c.rule]
 	if e == nil {
 		if len(m.entries) >= m.maxKeys {
@@ -88,6 +92,7 @@ func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 		e = &entry{resets: resets}
 		m.entries[c.rule] = e
 	}
+
 	switch wait := e.refusal(c, now); {
 	case wait > 0 && e.resets >= resets:
 		return decision{wait: wait}
@@ -99,10 +104,14 @@ func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 	case e.inFlight != nil:
 		return decision{inFlight: e.inFlight}
 	}
+
+	// This call queries the database, and the others for the rule wait for it.
 	e.inFlight = make(chan struct{})
 	if c.pending {
 		return decision{entry: e, batch: c.cost}
 	}
+
+	// The batch is a multiple of the cost.
 	e.batch = max(e.nextBatch(c.rule, now)/c.cost, 1) * c.cost
 	e.spent = 0
 	e.requested = now
@@ -119,12 +128,17 @@ func (e *entry) decideAlone(c call, now time.Duration) decision {
 
 // refusal returns how long the call is known to be refused, or 0.
 func (e *entry) refusal(c call, now time.Duration) (wait time.Duration) {
+	// The node's own count refuses until its window ends, or only briefly if pending tokens may yet
+	// be returned.
 	if now < e.ownEnd && e.used > c.max-c.cost {
 		wait = e.ownEnd - now
 		if e.used-e.pending <= c.max-c.cost {
 			wait = min(wait, firstRecheck)
 		}
 	}
+
+	// A refusal by the database also holds for any higher cost, unless the node's batch covers
+	// that.
 	if now < e.refusedUntil && c.cost >= e.refusedCost && e.tokens < c.cost {
 		wait = max(wait, e.refusedUntil-now)
 	}
@@ -141,6 +155,7 @@ func (e *entry) spend(c call, now time.Duration, from source) token {
 			e.ownEnd = now + c.interval
 		}
 	}
+
 	e.used += c.cost
 	e.pending += oneIf(c.pending) * c.cost
 	e.spent += c.cost
@@ -157,6 +172,7 @@ func (e *entry) nextBatch(r rule, now time.Duration) int64 {
 	if r.max < minBatched {
 		return 1
 	}
+
 	want := float64(r.max) * float64(20*time.Millisecond) / float64(r.interval)
 	if e.batch > 0 {
 		want = min(float64(e.spent)/max(now-e.requested, 1).Seconds(), float64(maxBatchGrowth*e.batch))
@@ -169,11 +185,13 @@ func (e *entry) nextBatch(r rule, now time.Duration) int64 {
 func (m *memory) record(e *entry, c call, g grant, responded bool, resets uint64) decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	e.endRequest()
 	now := m.now()
 	if !responded {
 		return e.decideAlone(c, now)
 	}
+
 	if now >= e.sharedEnd {
 		e.tokens = 0
 		e.recheck = 0
@@ -184,16 +202,20 @@ func (m *memory) record(e *entry, c call, g grant, responded bool, resets uint64
 		e.ownEnd = 0
 		e.refusedUntil = 0
 	}
+
 	e.sharedEnd = now + g.left
 	if g.tokens == 0 {
 		e.refusedUntil = e.sharedEnd
 		e.refusedCost = c.cost
+
+		// The pending tokens may be returned, so the node queries again at doubling intervals.
 		if g.pending {
 			e.recheck = max(2*e.recheck, firstRecheck)
 			e.refusedUntil = min(now+e.recheck, e.sharedEnd)
 		}
 		return decision{wait: e.refusedUntil - now}
 	}
+
 	e.tokens = e.tokens + g.tokens - c.cost
 	e.recheck = 0
 	t := e.spend(c, now, fromDatabase)
@@ -217,6 +239,7 @@ func (e *entry) endRequest() {
 func (m *memory) settle(t token, keep bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	e := t.entry
 	if e.ownEnd == t.ownEnd {
 		e.pending -= oneIf(t.pending) * t.cost
@@ -225,6 +248,8 @@ func (m *memory) settle(t token, keep bool) {
 			e.ownEnd = 0 // the window begins with the first call that counts
 		}
 	}
+
+	// The database has room again, so its last refusal no longer holds.
 	if t.source == fromDatabase && !keep {
 		e.refusedUntil = 0
 	}
@@ -233,6 +258,7 @@ func (m *memory) settle(t token, keep bool) {
 // giveBack uncounts a token that the database still counts, so that the next call gets it.
 func (m *memory) giveBack(t token) {
 	m.settle(t, false)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if t.source == fromDatabase && t.entry.sharedEnd == t.sharedEnd {
@@ -258,17 +284,21 @@ func (m *memory) refusal(calls []call, resets uint64) (wait time.Duration) {
 func (m *memory) own(r rule) (u usage, tokens int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	now, e := m.now(), m.entries[r]
 	if e == nil {
 		return u, 0
 	}
+
 	if now < e.ownEnd {
 		u = usage{e.used, e.ownEnd - now}
 	}
 	if now < e.sharedEnd {
 		tokens = e.tokens
 	}
+
 	if now < e.refusedUntil {
+		// The refusal shows that fewer than refusedCost tokens are left in the database.
 		u = usage{max(u.used, r.max-(e.refusedCost-1)-tokens), max(u.left, e.sharedEnd-now)}
 	}
 	return u, tokens
@@ -281,7 +311,7 @@ const evictionSample = 8
 // displace those that are refused or close to it.
 func (m *memory) evictLocked(now time.Duration) {
 	var victim rule
-	least := 2.0
+	least := 2.0 // above any value
 	seen := 0
 	for r, e := range m.entries {
 		value := float64(e.used) / float64(r.max)
@@ -290,10 +320,12 @@ func (m *memory) evictLocked(now time.Duration) {
 		} else if e.inFlight != nil || e.tokens > 0 || now < e.refusedUntil || value > 1 {
 			value = 1
 		}
+
 		if value < least {
 			victim = r
 			least = value
 		}
+
 		seen++
 		if seen == evictionSample || least == 0 {
 			break

@@ -22,6 +22,7 @@ func (l *Limiter) Middleware(limit Limit, client func(*http.Request) string) fun
 	if client == nil {
 		client = remoteNetwork
 	}
+
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			own := limit
@@ -51,6 +52,7 @@ func remoteNetwork(r *http.Request) string {
 		}
 		addr = withPort.Addr()
 	}
+
 	addr = addr.Unmap()
 	if addr.Is4() {
 		return addr.String()

@@ -26,6 +26,7 @@ func (l *Limiter) Remaining(ctx context.Context, limit Limit) (n int, refill tim
 	if err := limit.validate(); err != nil {
 		return 0, 0, err
 	}
+
 	r := limit.rule()
 	var u usage
 	shared := l.db.outage.Load() == nil && l.db.acquire(ctx) == nil
@@ -38,11 +39,14 @@ func (l *Limiter) Remaining(ctx context.Context, limit Limit) (n int, refill tim
 	if !shared && ctx.Err() != nil {
 		return 0, 0, fmt.Errorf("ratelimit: %w", ctx.Err())
 	}
+
+	// The database counts this node's batch as used, although it is still available here.
 	if own, tokens := l.memory.own(r); shared {
 		u.used -= tokens
 	} else {
 		u = own
 	}
+
 	if u.used <= 0 {
 		return limit.Max, 0, nil
 	}
@@ -54,6 +58,8 @@ func readUsage(ctx context.Context, q expiring.Querier, t *expiring.Table, r rul
 	var left, clock int64
 	_, err = expiring.ScanRow(ctx, q, t.SQL(usageSQL), []any{r.name[:]}, &u.used, &calls, &left, &clock)
 	u.left = time.Duration(left) * time.Microsecond
+
+	// The row of a sliding rule lists its calls. Those whose stamp is in the future still count.
 	now := strconv.FormatInt(clock, 10)
 	for entry := range slices.Chunk(calls, entryLen) {
 		u.used += oneIf(string(entry[:len(entry)-1]) > now) // all stamps have the same length

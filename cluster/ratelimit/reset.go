@@ -36,7 +36,10 @@ func (l *Limiter) Reset(ctx context.Context, limits ...Limit) error {
 			return err
 		}
 	}
+
+	// This node distrusts its remembered refusals at once, even after a statement has failed.
 	defer l.resets.seen.Add(1)
+
 	exec := func(query string, args ...any) error {
 		_, err := send(ctx, l.db, func(ctx context.Context, q expiring.Querier) (any, error) {
 			return q.ExecContext(ctx, query, args...)
@@ -46,18 +49,21 @@ func (l *Limiter) Reset(ctx context.Context, limits ...Limit) error {
 		}
 		return nil
 	}
+
 	for _, limit := range limits {
 		name := limit.rule().name
 		if err := exec(l.db.table.SQL(resetSQL), name[:]); err != nil {
 			return err
 		}
 	}
+
+	// The other nodes learn of the reset from this count.
 	count := l.db.sql.countReset
 	return exec(count.sql, count.args(map[string]any{"name": []byte(resetsRow)})...)
 }
 
-// A resetWatcher tells whether any limit has been reset, with at most one query per resetInterval.
-// It is safe for concurrent use.
+// A resetWatcher reports whether any limit has been reset, with at most one query per
+// resetInterval. It is safe for concurrent use.
 type resetWatcher struct {
 	db    *database
 	seen  atomic.Uint64 // increases when this node learns of a reset
@@ -73,14 +79,18 @@ func (w *resetWatcher) since(ctx context.Context, seen uint64) bool {
 	if w.db.outage.Load() != nil {
 		return false
 	}
+
 	w.mu.Lock()
 	if now := time.Now(); !now.Before(w.next) {
+		// The next query is not due while this one can still be in flight. poll sets the usual time
+		// once it has ended.
 		waiting, done := context.WithTimeout(context.Background(), resetWait)
 		w.next, w.done = now.Add(max(resetInterval, w.db.timeout)), waiting.Done()
 		go w.poll(now, done)
 	}
 	done := w.done
 	w.mu.Unlock()
+
 	select {
 	case <-done:
 	case <-ctx.Done():
@@ -88,7 +98,8 @@ func (w *resetWatcher) since(ctx context.Context, seen uint64) bool {
 	return w.seen.Load() != seen
 }
 
-// poll takes no slot, so that a flood of new keys does not delay the refusals.
+// poll reads the count of resets. It takes no slot, so that a flood of new keys does not delay the
+// refusals.
 func (w *resetWatcher) poll(began time.Time, done func()) {
 	defer done()
 	count, ok := read(context.Background(), w.db, func(ctx context.Context, q expiring.Querier) (n int64, err error) {
@@ -98,6 +109,7 @@ func (w *resetWatcher) poll(began time.Time, done func()) {
 	if ok && w.count.Swap(count) != count {
 		w.seen.Add(1)
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.next = began.Add(resetInterval)

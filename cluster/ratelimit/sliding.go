@@ -36,7 +36,8 @@ const slideSQL = `INSERT INTO nines_rate_limits (name, result, pending, used, ex
 
 const settleCallSQL = `UPDATE nines_rate_limits SET calls=REPLACE(REPLACE(calls, ?, ?), ?, ?) WHERE name=?`
 
-// slideText returns slideSQL with only those words left that it shares with takeSQL.
+// slideText returns slideSQL for a dialect. The only words in braces that remain are those that it
+// shares with takeSQL, which newStatements replaces.
 func slideText(d dialect.Dialect) string {
 	text := strings.NewReplacer(
 		"{stamp}", `{greatest}({clock}+@interval, CAST({concat}('0' {and} SUBSTR({old}calls, 1, 16)) AS {integer})+1)`,
@@ -44,6 +45,7 @@ func slideText(d dialect.Dialect) string {
 		"{mark}", `CASE WHEN @pending=1 THEN 'p' ELSE ',' END`,
 		"{entries}", `SUBSTR('`+strings.Repeat("x", maxSliding)+`', 1, {cost})`, // SQLite has no REPEAT
 	).Replace(slideSQL)
+
 	greatest := "GREATEST"
 	concat := ""
 	and := "||"
@@ -60,6 +62,7 @@ func slideText(d dialect.Dialect) string {
 	case dialect.SQLite:
 		greatest = "MAX"
 	}
+
 	return strings.NewReplacer(
 		"{clock}", "({now}+"+stampOffset+")", "{greatest}", greatest, "{concat}", concat, "{and}", and,
 		"{integer}", integer, "{kept}", kept, "{cost}", cost,
@@ -72,6 +75,7 @@ func (s *statements) takeCall(ctx context.Context, q expiring.Querier, c call) (
 		"name": c.name[:], "interval": c.interval.Microseconds(), "pending": oneIf(c.pending),
 		"kept": (c.max - c.cost) * entryLen, "cost": c.cost,
 	})
+
 	switch {
 	case err != nil:
 		return grant{}, err

@@ -59,6 +59,7 @@ func newStatement(t *expiring.Table, text string) (s statement) {
 	if t.Dialect == dialect.MySQL {
 		integer = "CAST(? AS SIGNED)"
 	}
+
 	s.sql = t.SQL(parameter.ReplaceAllStringFunc(text, func(name string) string {
 		s.params = append(s.params, name[1:])
 		if name == "@name" {
@@ -93,11 +94,13 @@ const settleSQL = `UPDATE nines_rate_limits SET used=used-@returned, pending=pen
 
 func newStatements(t *expiring.Table) statements {
 	s := statements{mysql: t.Dialect == dialect.MySQL, settle: newStatement(t, settleSQL)}
+
 	take := strings.NewReplacer(
 		"{ended}", `{old}expires_us<={now}`,
 		"{full}", `@max-{old}used<@cost`,
 		"{granted}", `CASE WHEN @max-{old}used<@batch THEN @max-{old}used ELSE @batch END`,
 	).Replace(takeSQL)
+
 	words := []string{
 		"{on conflict}", "ON CONFLICT (name) DO UPDATE SET", "{old}", "nines_rate_limits.",
 		"{div}", "/", "{return}", "", "{returning}", "RETURNING result",
@@ -108,6 +111,7 @@ func newStatements(t *expiring.Table) statements {
 			"{div}", " DIV ", "{return}", "LAST_INSERT_ID", "{returning}", "",
 		}
 	}
+
 	s.take = newStatement(t, strings.NewReplacer(words...).Replace(take))
 	s.slide = newStatement(t, strings.NewReplacer(words...).Replace(slideText(t.Dialect)))
 	s.countReset = newStatement(t, strings.NewReplacer(words...).Replace(countResetSQL))
@@ -115,10 +119,12 @@ func newStatements(t *expiring.Table) statements {
 	return s
 }
 
+// takeTokens requests up to batch tokens, of which the call needs its cost.
 func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, c call, batch int64) (grant, error) {
 	if c.slides() {
 		return s.takeCall(ctx, q, c)
 	}
+
 	result, err := s.upsert(ctx, q, s.take, map[string]any{
 		"name": c.name[:], "max": c.max, "interval": c.interval.Microseconds(),
 		"batch": batch, "cost": c.cost, "pending": oneIf(c.pending) * c.cost,
@@ -137,6 +143,7 @@ func (s *statements) upsert(ctx context.Context, q expiring.Querier, st statemen
 	} else {
 		_, err = expiring.ScanRow(ctx, q, st.sql, st.args(values), &result)
 	}
+
 	if err == nil && result <= 0 {
 		err = errors.New("the database did not return the result of the statement")
 	}

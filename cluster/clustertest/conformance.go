@@ -17,12 +17,14 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	seeds := func(d cluster.Discovery, name string) map[string]cluster.Entry {
 		t.Helper()
 		entries, err := d.Seeds(ctx, name)
@@ -36,6 +38,7 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 		}
 		return by
 	}
+
 	entry := func(n int, name string) cluster.Entry {
 		return cluster.Entry{ID: fmt.Sprintf("%08d-0000-7000-8000-000000000000", n), Type: "nines", ClusterName: name, Hostname: "10.0.0.1", GossipPort: 8074, Port: 8065}
 	}
@@ -60,11 +63,13 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	for range 8 {
 		must(<-errs)
 	}
+
 	a, b := open(t), open(t)
 	if got := seeds(a, "first"); len(got) != 8 {
 		t.Fatalf("8 processes registered, %d are there: %v", len(got), got)
 	}
 
+	// An entry with a long host name and extreme ports is stored as it is.
 	e := entry(100, "conformance")
 	e.Hostname = strings.Repeat("long.", 50) + "example"
 	e.GossipPort = 65535
@@ -72,26 +77,33 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	if err := a.Heartbeat(ctx, e.ID); err == nil {
 		t.Fatal("Heartbeat of a process that is not registered must fail, so that it registers again")
 	}
+
 	must(a.Register(ctx, e))
 	must(a.Register(ctx, e)) // Register is idempotent
 	got, ok := seeds(b, e.ClusterName)[e.ID]
 	if !ok || len(seeds(b, e.ClusterName)) != 1 {
 		t.Fatalf("another handle must see it alone: %v", seeds(b, e.ClusterName))
 	}
+
 	for what, at := range map[string]time.Time{"CreateAt": got.CreateAt, "LastPingAt": got.LastPingAt} {
 		if since := time.Since(at); since < -time.Minute || since > time.Minute {
 			t.Fatalf("%s is %v", what, at)
 		}
 	}
+
 	first := got.LastPingAt
 	got.CreateAt = time.Time{}
 	got.LastPingAt = time.Time{}
 	if got != e {
 		t.Fatalf("registered %+v, got %+v", e, got)
 	}
+
 	if len(seeds(b, "Conformance")) != 0 || len(seeds(b, "")) != 0 || len(seeds(b, "first")) != 8 {
 		t.Fatal("names of clusters are compared as they are written")
 	}
+
+	// Heartbeat advances LastPingAt. The storage's clock may be coarse, so that can take several
+	// calls.
 	for deadline := time.Now().Add(10 * time.Second); ; {
 		must(b.Heartbeat(ctx, e.ID))
 		if seeds(a, e.ClusterName)[e.ID].LastPingAt.After(first) {
@@ -101,6 +113,8 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 			t.Fatal("LastPingAt does not follow Heartbeat")
 		}
 	}
+
+	// Registering again replaces the address.
 	moved := e
 	moved.Hostname = "10.0.0.2"
 	moved.GossipPort = 1
@@ -108,6 +122,7 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	if now := seeds(b, e.ClusterName)[e.ID]; now.Hostname != moved.Hostname || now.GossipPort != moved.GossipPort {
 		t.Fatalf("registered anew as %+v, got %+v", moved, now)
 	}
+
 	must(b.Deregister(ctx, e.ID))
 	must(a.Deregister(ctx, e.ID)) // Deregister is idempotent
 	if len(seeds(a, e.ClusterName)) != 0 {
@@ -116,6 +131,7 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	if err := b.Heartbeat(ctx, e.ID); err == nil {
 		t.Fatal("Heartbeat after Deregister must fail")
 	}
+
 	odd := []string{"o'hare", `back\slash`, "sm\u00f6rg\u00e5s", "with space", "; DROP TABLE x"}
 	for i, name := range odd {
 		must(a.Register(ctx, entry(200+i, name)))
@@ -125,6 +141,7 @@ func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 			t.Fatalf("cluster %q: %v", name, got)
 		}
 	}
+
 	canceled, stop := context.WithCancel(ctx)
 	stop()
 	if _, err := a.Seeds(canceled, "first"); err == nil {

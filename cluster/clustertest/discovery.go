@@ -34,10 +34,12 @@ func (n *Network) FailDiscovery(err error) {
 	n.table.mu.Unlock()
 }
 
+// locked calls fn with the lock held, unless ctx has ended or FailDiscovery is in effect.
 func (b *memTable) locked(ctx context.Context, fn func() error) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.failure != nil {
@@ -99,6 +101,7 @@ func (b *memTable) ExchangeReports(ctx context.Context, name string, own serving
 		if own.ID != "" {
 			b.reports[own.ID] = report{own, name, time.Now()}
 		}
+
 		for _, r := range b.reports {
 			r.Age = time.Since(r.written)
 			if r.cluster == name && r.Age < serving.RowValidity {

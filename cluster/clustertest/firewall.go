@@ -42,6 +42,7 @@ func (n *Network) DropTCP(host string) { n.filter(dropTCP, host) }
 // DropUDP discards the datagrams between a host and all others until Heal. Streams pass.
 func (n *Network) DropUDP(host string) { n.filter(dropUDP, host) }
 
+// filter applies an action to the traffic between a host and all others, in both directions.
 func (n *Network) filter(a action, host string) {
 	n.change(func() {
 		m := n.machineLocked(host)
@@ -49,6 +50,7 @@ func (n *Network) filter(a action, host string) {
 	})
 }
 
+// hasLocked reports whether a rule with the action covers the traffic from one host to another.
 func (n *Network) hasLocked(a action, from, to *machine) bool {
 	f := n.faults
 	return from != to && (f[fault{a, from, to}] || f[fault{a, from, nil}] || f[fault{a, nil, to}])

@@ -44,10 +44,12 @@ func (h *Host) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	port, err := h.bindLocked("tcp", addr, func(p uint16) bool { return h.ports[p] != nil })
 	if err != nil {
 		return nil, err
 	}
+
 	l := &listener{host: h, port: port}
 	h.ports[port] = l
 	return l, nil
@@ -58,22 +60,27 @@ func (h *Host) ListenPacket(ctx context.Context, addr string) (net.PacketConn, e
 	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	port, err := h.bindLocked("udp", addr, func(p uint16) bool { return h.packets[p] != nil })
 	if err != nil {
 		return nil, err
 	}
+
 	c := &packetConn{host: h, port: port}
 	h.packets[port] = c
 	return c, nil
 }
 
+// bindLocked returns the port on which to listen at addr. taken reports the ports that are in use.
 func (h *Host) bindLocked(network, addr string, taken func(uint16) bool) (uint16, error) {
 	fail := func(err error) (uint16, error) {
 		return 0, &net.OpError{Op: "listen", Net: network, Addr: address(addr), Err: err}
 	}
+
 	if h.dead {
 		return fail(net.ErrClosed)
 	}
+
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fail(err)
@@ -84,10 +91,13 @@ func (h *Host) bindLocked(network, addr string, taken func(uint16) bool) (uint16
 			return fail(os.NewSyscallError("bind", syscall.EADDRNOTAVAIL))
 		}
 	}
+
 	port, err := strconv.ParseUint(text, 10, 16)
 	if err != nil {
 		return fail(err)
 	}
+
+	// Port 0 selects the next ephemeral port that is free.
 	if port == 0 {
 		for range 1 << 16 {
 			if p := h.net.portLocked(); !taken(p) {
@@ -95,12 +105,14 @@ func (h *Host) bindLocked(network, addr string, taken func(uint16) bool) (uint16
 			}
 		}
 	}
+
 	if port == 0 || taken(uint16(port)) {
 		return fail(os.NewSyscallError("bind", syscall.EADDRINUSE))
 	}
 	return uint16(port), nil
 }
 
+// portLocked returns the next ephemeral port, which may be in use.
 func (n *Network) portLocked() uint16 {
 	p := n.nextPort
 	n.nextPort++
@@ -140,6 +152,7 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := h.net
 	n.mu.Lock()
 	to := n.machines[name]
@@ -154,6 +167,8 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 	}
 	n.mu.Unlock()
 
+	// Each round waits for the time of the next SYN, or sends that SYN. A pause of this host makes
+	// the dial start again.
 	begin := time.Now()
 	for try := 0; ; {
 		n.mu.Lock()
@@ -162,6 +177,7 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 			roundTrip = n.delayLocked(h.machine, to) + n.delayLocked(to, h.machine)
 		}
 		n.mu.Unlock()
+
 		switch {
 		case dead:
 			return nil, net.ErrClosed
@@ -177,6 +193,7 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 		case try >= len(synTimes):
 			return nil, os.NewSyscallError("connect", syscall.ETIMEDOUT)
 		}
+
 		at := begin.Add(synTimes[try])
 		if wait := time.Until(at); wait > 0 {
 			if err := await(ctx, changed, wait); err != nil {
@@ -184,6 +201,7 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 			}
 			continue
 		}
+
 		try++
 		if to == nil {
 			continue // no host has that address, so the SYN is lost
@@ -207,6 +225,7 @@ func await(ctx context.Context, changed <-chan struct{}, d time.Duration) error 
 		defer t.Stop()
 		after = t.C
 	}
+
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -221,12 +240,14 @@ func (h *Host) connect(to *machine, port uint16) (*conn, error) {
 	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if h.dead {
 		return nil, net.ErrClosed
 	}
 	if h.machine.paused || !n.passesTCPLocked(h.machine, to) || !n.passesTCPLocked(to, h.machine) {
 		return nil, nil
 	}
+
 	var l *listener
 	if to.proc != nil {
 		l = to.proc.ports[port]
@@ -235,8 +256,9 @@ func (h *Host) connect(to *machine, port uint16) (*conn, error) {
 		return nil, os.NewSyscallError("connect", syscall.ECONNREFUSED)
 	}
 	if len(l.backlog) >= maxBacklog {
-		return nil, nil
+		return nil, nil // A full backlog drops the SYN.
 	}
+
 	near, far := n.pairLocked(h, to.proc, n.portLocked(), port)
 	l.backlog = append(l.backlog, far)
 	l.changed.wake()
@@ -272,6 +294,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			n.mu.Unlock()
 			return c, nil
 		}
+
 		wait := l.changed.wait()
 		if len(l.backlog) > 0 {
 			wait = n.changed.wait() // the host is paused; wait for Resume
@@ -288,6 +311,7 @@ func (l *listener) Close() error {
 	if l.closed {
 		return &net.OpError{Op: "close", Net: "tcp", Addr: l.Addr(), Err: net.ErrClosed}
 	}
+
 	l.closeLocked()
 	n.changed.wake()
 	return nil

@@ -72,8 +72,10 @@ func New(seed uint64) *Network {
 		halves:   map[*half]struct{}{},
 		nextPort: firstPort,
 	}
+
 	n.table.rows = map[string]cluster.Entry{}
 	n.table.reports = map[string]report{}
+
 	for range 4 {
 		n.key = binary.BigEndian.AppendUint64(n.key, n.rng.Uint64())
 	}
@@ -105,10 +107,12 @@ func (n *Network) Config(host string) cluster.Config {
 	}
 }
 
+// machineLocked returns the host called name, and creates it at its first use.
 func (n *Network) machineLocked(name string) *machine {
 	if m := n.machines[name]; m != nil {
 		return m
 	}
+
 	i := len(n.machines) + 1
 	if name == "" || i > 1<<16 {
 		panic(fmt.Sprintf("clustertest: host %q: the name must not be empty, and there are %d at most", name, 1<<16))
@@ -129,8 +133,10 @@ func (n *Network) Kill(host string) {
 	if p == nil {
 		return
 	}
+
 	m.proc = nil
 	p.dead = true
+
 	for _, l := range p.ports {
 		l.closeLocked()
 	}
@@ -216,16 +222,18 @@ func (n *Network) change(fn func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	fn()
+
 	now := time.Now()
 	halves := make([]*half, 0, len(n.halves))
 	for h := range n.halves {
 		halves = append(halves, h)
 	}
-	// map order would not be reproducible
+	// The order of the map would not be reproducible.
 	slices.SortFunc(halves, func(a, b *half) int { return int(a.number) - int(b.number) })
 	for _, h := range halves {
 		h.topologyLocked(now)
 	}
+
 	for _, m := range n.machines {
 		if m.proc != nil {
 			for _, c := range m.proc.packets {
@@ -236,6 +244,7 @@ func (n *Network) change(fn func()) {
 	n.changed.wake()
 }
 
+// openLocked reports whether no partition or cut blocks the traffic from one host to another.
 func (n *Network) openLocked(from, to *machine) bool {
 	return from == to || (n.group[from] == n.group[to] && !n.cuts[[2]*machine{from, to}])
 }

@@ -50,14 +50,17 @@ func (c *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if err != nil {
 		return 0, c.fail("write", err)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if c.closed {
 		return 0, c.fail("write", net.ErrClosed)
 	}
+
 	from := c.host.machine
 	from.sent.Datagrams++
 	from.sent.DatagramBytes += int64(len(b))
+
 	dest := n.byIP[ap.Addr().Unmap()]
 	if ap.Addr().IsLoopback() {
 		dest = from
@@ -66,10 +69,13 @@ func (c *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if lost || from.paused || dest == nil || dest.proc == nil || !n.passesUDPLocked(from, dest) {
 		return len(b), nil
 	}
+
 	peer := dest.proc.packets[ap.Port()]
 	if peer == nil || len(peer.queue) >= maxQueued {
 		return len(b), nil
 	}
+
+	// Delays differ, so the datagram may arrive before some that were sent earlier.
 	d := datagram{at: time.Now().Add(n.delayLocked(from, dest)), from: netip.AddrPortFrom(from.ip, c.port), data: slices.Clone(b)}
 	i := len(peer.queue)
 	for i > 0 && peer.queue[i-1].at.After(d.at) {
@@ -93,6 +99,8 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 			n.mu.Unlock()
 			return 0, nil, c.fail("read", os.ErrDeadlineExceeded)
 		}
+
+		// Wait for the deadline, for the arrival of the first datagram, or for a change.
 		next := c.deadline
 		if len(c.queue) > 0 && !c.host.machine.paused {
 			d := c.queue[0]
@@ -105,6 +113,7 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 				next = d.at
 			}
 		}
+
 		changed := c.changed.wait()
 		n.mu.Unlock()
 		awaitUntil(changed, next)
@@ -117,6 +126,7 @@ func awaitUntil(changed <-chan struct{}, at time.Time) {
 		<-changed
 		return
 	}
+
 	t := time.NewTimer(time.Until(at))
 	defer t.Stop()
 	select {

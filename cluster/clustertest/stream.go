@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// bytes in one direction that may be written but not yet read
+	// maxUnread is how many bytes in one direction may be written but not yet read.
 	maxUnread = 256 << 10
 	firstRTO  = 200 * time.Millisecond // TCP's retransmission timeout, which doubles up to maxRTO
 	maxRTO    = 120 * time.Second
@@ -33,7 +33,7 @@ type half struct {
 	unread       int  // bytes that count against the writer's buffer
 	freed        int  // part of unread that was read, but whose acknowledgement a cut blocks
 	readerClosed bool // the reading end is closed, so arriving data causes a reset
-	released     bool
+	released     bool // neither end uses the stream any more
 }
 
 type segment struct {
@@ -63,14 +63,17 @@ func (n *Network) pairLocked(near, far *Host, nearPort, farPort uint16) (a, b *c
 	number := uint64(n.rng.Int64N(1 << 62)) // orders the halves reproducibly; see Network.change
 	out := &half{net: n, number: number, from: near.machine, to: far.machine}
 	in := &half{net: n, number: number + 1, from: far.machine, to: near.machine}
+
 	na := &net.TCPAddr{IP: near.machine.ip.AsSlice(), Port: int(nearPort)}
 	fa := &net.TCPAddr{IP: far.machine.ip.AsSlice(), Port: int(farPort)}
 	a = &conn{net: n, host: near, in: in, out: out, local: na, remote: fa}
 	b = &conn{net: n, host: far, in: out, out: in, local: fa, remote: na}
+
 	out.writer = a
 	out.reader = b
 	in.writer = b
 	in.reader = a
+
 	near.conns[a], far.conns[b] = struct{}{}, struct{}{}
 	n.halves[out], n.halves[in] = struct{}{}, struct{}{}
 	return a, b
@@ -84,6 +87,7 @@ func (h *half) sendLocked(s segment) {
 		s.at = h.lastArrival
 	}
 	h.lastArrival = s.at
+
 	h.inFlight = append(h.inFlight, s)
 	h.unread += len(s.data)
 	h.advanceLocked(now)
@@ -95,6 +99,7 @@ func (h *half) advanceLocked(now time.Time) {
 		h.timer.Stop()
 		h.timer = nil
 	}
+
 	for len(h.inFlight) > 0 && !h.released {
 		if !h.net.passesTCPLocked(h.from, h.to) {
 			if h.stalledSince.IsZero() {
@@ -102,6 +107,7 @@ func (h *half) advanceLocked(now time.Time) {
 			}
 			return
 		}
+
 		s := h.inFlight[0]
 		due := s.at
 		if h.resumeAt.After(due) {
@@ -115,6 +121,7 @@ func (h *half) advanceLocked(now time.Time) {
 			})
 			return
 		}
+
 		h.inFlight = h.inFlight[1:]
 		switch {
 		case s.rst:
@@ -123,7 +130,7 @@ func (h *half) advanceLocked(now time.Time) {
 		case h.readerClosed && s.data != nil && h.net.passesTCPLocked(h.to, h.from):
 			h.writer.resetLocked()
 			return
-		case h.readerClosed:
+		case h.readerClosed: // The segment is discarded.
 		case s.data == nil:
 			h.fin = true
 		default:
@@ -131,6 +138,7 @@ func (h *half) advanceLocked(now time.Time) {
 		}
 		h.reader.changed.wake()
 	}
+
 	if !h.released {
 		h.stalledSince = time.Time{}
 		h.resumeAt = time.Time{}
@@ -199,6 +207,7 @@ func (c *conn) releaseLocked() {
 	if !peer.closed && peer.err == nil {
 		return
 	}
+
 	for _, h := range []*half{c.in, c.out} {
 		h.released = true
 		h.dropLocked()
@@ -225,7 +234,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		case len(b) == 0:
 			n.mu.Unlock()
 			return 0, nil
-		case paused:
+		case paused: // Wait for Resume.
 		case len(h.arrived) > 0:
 			k := copy(b, h.arrived)
 			h.arrived = h.arrived[k:]
@@ -241,6 +250,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			n.mu.Unlock()
 			return 0, io.EOF
 		}
+
 		changed, until := c.changed.wait(), c.readDeadline
 		n.mu.Unlock()
 		if err != nil {
@@ -253,7 +263,7 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) Write(b []byte) (done int, err error) {
 	n := c.net
 	h := c.out
-	owner := false
+	owner := false // this call has set c.writing
 	for {
 		n.mu.Lock()
 		switch {
@@ -266,6 +276,7 @@ func (c *conn) Write(b []byte) (done int, err error) {
 		case !c.writeDeadline.IsZero() && !time.Now().Before(c.writeDeadline):
 			err = os.ErrDeadlineExceeded
 		case (c.writing && !owner) || c.host.machine.paused:
+			// Wait for the other Write, or for Resume.
 		default:
 			c.writing = true
 			owner = true
@@ -276,11 +287,13 @@ func (c *conn) Write(b []byte) (done int, err error) {
 				done += room
 			}
 		}
+
 		finished := err != nil || (done == len(b) && (owner || len(b) == 0))
 		if finished && owner {
 			c.writing = false
 			c.changed.wake()
 		}
+
 		changed, until := c.changed.wait(), c.writeDeadline
 		n.mu.Unlock()
 		if err != nil {
@@ -319,6 +332,7 @@ func (c *conn) Close() error {
 	if c.closed {
 		return c.fail("close", net.ErrClosed)
 	}
+
 	c.closed = true
 	c.sendFINLocked()
 	c.in.readerClosed = true
@@ -334,11 +348,13 @@ func (c *conn) killLocked() {
 	if c.closed {
 		return
 	}
+
 	c.closed = true
 	c.finSent = true
 	c.in.readerClosed = true
 	c.in.arrived = nil
 	c.out.dropLocked()
+
 	if c.err == nil && c.net.passesTCPLocked(c.out.from, c.out.to) {
 		c.out.sendLocked(segment{rst: true})
 	}
@@ -359,6 +375,7 @@ func (c *conn) setDeadlines(read, write *time.Time) error {
 	if c.closed {
 		return c.fail("set", net.ErrClosed)
 	}
+
 	if read != nil {
 		c.readDeadline = *read
 	}

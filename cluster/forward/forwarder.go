@@ -23,8 +23,8 @@ import (
 var ErrNoNode = errors.New("forward: no such node")
 
 const (
-	// topicPrefix is wire format. Because it begins with "nines.", a node that lacks the topic says
-	// so at once.
+	// topicPrefix is wire format. Because it begins with "nines.", a node that lacks the topic
+	// refuses a request at once.
 	topicPrefix = "nines.forward."
 	// maxName keeps the topic well within cluster.MaxTopic.
 	maxName = 100
@@ -57,6 +57,7 @@ func New(node *cluster.Node, name string, handler http.Handler, logger *slog.Log
 	if err := validate(node, name, handler); err != nil {
 		return nil, fmt.Errorf("forward: %w", err)
 	}
+
 	log := &linkhttp.Log{Logger: cmp.Or(logger, slog.Default()).With("forwarder", name)}
 	f := &Forwarder{
 		node:    node,
@@ -100,7 +101,7 @@ func validate(node *cluster.Node, name string, handler http.Handler) error {
 //     known. A response that has begun is aborted instead, by a panic with http.ErrAbortHandler, so
 //     call Serve on the goroutine of the request. If the context of r does not come from an
 //     http.Server, there is no panic. Serve also breaks the response itself, because middleware may
-//     recover. docs/stateful-servers.md lists the middleware under which it cannot.
+//     recover. docs/reference/stateful-servers.md lists the middleware under which it cannot.
 //   - 503 if either node is at its limit, or the node is out of reach but not known to be gone. Serve
 //     waits up to 10 s for a link that is down. The request has not run.
 //   - 508 if the request comes from this forwarder's handler on that node, and so goes in a circle.
@@ -111,6 +112,7 @@ func (f *Forwarder) Serve(w http.ResponseWriter, r *http.Request, nodeID string)
 		f.serveHere(w, r)
 		return nil
 	}
+
 	err := f.send(w, r, nodeID)
 	if errors.Is(err, ErrNoNode) {
 		f.noNode.Add(1)

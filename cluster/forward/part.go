@@ -45,12 +45,14 @@ func (p *part) Run(ctx context.Context) error {
 	if _, err := p.life.Start(); err != nil {
 		return err
 	}
+
 	// Serve must stop opening streams before the open ones are failed.
 	open, closeStreams := context.WithCancel(context.Background())
 	context.AfterFunc(ctx, func() {
 		p.life.Finish()
 		closeStreams()
 	})
+
 	p.running.Store(true)
 	p.streams.Run(open)
 	return nil
@@ -61,6 +63,7 @@ func (p *part) Check(context.Context) error {
 	if last == nil || time.Since(last.at) >= warningTTL {
 		return nil
 	}
+
 	err := fmt.Errorf("forward: %q has rejected a request within the last %v: %w", p.name, warningTTL, last.reason)
 	return health.Warning(err, health.Remedy(last.reason))
 }

@@ -19,6 +19,7 @@ func (f *Forwarder) awaitJoin(ctx context.Context) {
 	if !f.joining.Load() {
 		return
 	}
+
 	began := time.Now()
 	for f.joining.Load() && f.node.Alive() == nil && time.Since(began) < reachTimeout {
 		if backoff.Sleep(ctx, reachInterval) != nil {
@@ -36,6 +37,7 @@ func (f *Forwarder) serveHere(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer linkhttp.RemoveForm(visit, r)
+
 	f.served.Add(1)
 	f.handler.ServeHTTP(w, visit)
 }
@@ -46,6 +48,7 @@ func (f *Forwarder) receive(w http.ResponseWriter, r *http.Request, from linkhtt
 		f.reject(w, r, http.StatusServiceUnavailable, errLimit)
 		return
 	}
+
 	res := &response{ResponseWriter: w, request: r, from: from}
 	defer func() {
 		if res.hijacked { // The connection may outlive the handler.
@@ -54,15 +57,16 @@ func (f *Forwarder) receive(w http.ResponseWriter, r *http.Request, from linkhtt
 			f.incoming.Add(-1)
 		}
 	}()
+
 	next.ServeHTTP(res, r)
 	if !res.hijacked && from.NeedsFlush(w.Header(), r) {
 		_ = res.FlushError() // The sender notices a failure itself.
 	}
 }
 
-// A response is the http.ResponseWriter of a request from another node. It tells that node if the
-// response may be endless, so that its shutdown does not wait. nines.Run wraps it, and adds the
-// optional methods that frameworks assert.
+// A response is the http.ResponseWriter of a request from another node. If the response may be
+// endless, it signals that to the other node, so that the shutdown of that node does not wait.
+// nines.Run wraps it, and adds the optional methods that frameworks assert.
 type response struct {
 	http.ResponseWriter
 	request *http.Request
@@ -77,16 +81,19 @@ func (w *response) begin(status int) {
 	if w.started || w.hijacked {
 		return
 	}
+
 	classifier, _ := inflight.Classify(w.request)
 	kind, onFlush := classifier.Kinds(w.Header())
 	w.started = true
 	w.onFlush = onFlush
+
 	if kind != inflight.Ordinary {
 		w.markStream()
 	}
 	w.from.Begin(w.ResponseWriter, w.request, status)
 }
 
+// markStream signals to the other node, once, that the response may be endless.
 func (w *response) markStream() {
 	if !w.marked {
 		w.marked = true
@@ -124,6 +131,7 @@ func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	w.hijacked = true
 	return w.from.Hijacked(conn, w.request, func() {}), buf, nil
 }

@@ -35,11 +35,13 @@ type rejection struct {
 
 // reject responds to a request that the handler is not called for.
 func (f *Forwarder) reject(w http.ResponseWriter, r *http.Request, status int, reason error) {
+	// A request whose client has gone is neither counted nor logged.
 	if r.Context().Err() == nil {
 		f.rejected.Add(1)
 		f.lastRejection.Store(&rejection{time.Now(), reason})
 		f.client.Log.Failure(r, "request rejected", fmt.Errorf("%w: %s", reason, health.Remedy(reason)))
 	}
+
 	if status == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
 	}

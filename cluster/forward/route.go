@@ -62,8 +62,9 @@ func (f *Forwarder) Route(pick func(*http.Request) (nodeID string, err error)) h
 	})
 }
 
-// sendOrWait is like send, but takes a node that has just failed for unreachable. The streams that
-// wait for it do not count for the limit, so they cannot keep requests from the other nodes.
+// sendOrWait is like send, but treats a node that has just failed as unreachable, and lets an event
+// stream wait for it. The streams that wait do not count for the limit, so they cannot keep
+// requests from the other nodes.
 func (f *Forwarder) sendOrWait(w http.ResponseWriter, r *http.Request, id string) error {
 	deadline := time.Now().Add(returnTimeout)
 	for {
@@ -90,6 +91,7 @@ func opensEventStream(r *http.Request) bool {
 	return r.Method == http.MethodGet && strings.Contains(r.Header.Get("Accept"), "text/event-stream")
 }
 
+// serverStops reports whether the server that has received r is shutting down.
 func serverStops(r *http.Request) bool {
 	interrupt := inflight.Interrupt(r.Context())
 	return interrupt != nil && interrupt.Err() != nil

@@ -24,7 +24,7 @@ const (
 // errFailed is wrapped beside ErrNoNode if the node is only silent, and may return.
 var errFailed = errors.New(cluster.FateFailed)
 
-// A peerState is what a node that has this forwarder last said.
+// A peerState is the last known state of a node that has this forwarder.
 type peerState int
 
 const (
@@ -41,14 +41,17 @@ func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) erro
 	if err := f.absence(id); err != nil {
 		return err
 	}
+
 	if !f.admit(&f.outgoing) {
 		return errLimit
 	}
 	defer f.outgoing.Add(-1)
+
 	prepared := f.client.Prepare(w, withServerLength(r))
 	if prepared == nil {
 		return nil
 	}
+
 	err := f.deliver(w, prepared, id)
 	if err != nil {
 		r.Body = prepared.Body // Prepare may have read the original.
@@ -56,16 +59,19 @@ func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) erro
 	return err
 }
 
+// deliver sends a prepared request on a new stream. It returns errors like send.
 func (f *Forwarder) deliver(w http.ResponseWriter, r *http.Request, id string) error {
 	if err := f.reach(r.Context(), id); err != nil {
 		return err
 	}
+
 	conn := f.streams.Dial(id)
 	// The end of a node fails only the streams that exist by then, so this check follows Dial.
 	if err := f.absence(id); err != nil || f.node.Fate(id) == cluster.FateFailed {
 		_ = conn.Close()
 		return cmp.Or(err, errUnreachable)
 	}
+
 	if f.client.Forward(w, r, conn, 0) != nil {
 		f.peers.Store(id, stopped)
 		return stoppedError(id)
@@ -77,11 +83,13 @@ func stoppedError(id string) error {
 	return fmt.Errorf("%w: %s has stopped its servers", ErrNoNode, id)
 }
 
-// absence returns an error if waiting for the node is of no use.
+// absence returns an error if waiting for the node is of no use. It returns nil if the node is a
+// member, or if this node cannot tell yet.
 func (f *Forwarder) absence(id string) error {
 	if f.life.Closed() {
 		return errNotRunning
 	}
+
 	fate := f.node.Fate(id)
 	if fate == "" {
 		if f.node.Alive() == nil {
@@ -89,6 +97,7 @@ func (f *Forwarder) absence(id string) error {
 		}
 		fate = f.node.Fate(id) // The view may have settled since the first call.
 	}
+
 	switch {
 	case fate == cluster.FateAlive || fate == cluster.FateDraining || fate == cluster.FateSuspect:
 		return nil
@@ -114,12 +123,14 @@ func (f *Forwarder) reach(ctx context.Context, id string) error {
 	case known && (fate == cluster.FateAlive || fate == cluster.FateDraining):
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	probed := make(chan error, 1)
 	go func() { probed <- f.probe(ctx, id) }()
 	ticker := time.NewTicker(reachInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case err := <-probed:
@@ -133,13 +144,15 @@ func (f *Forwarder) reach(ctx context.Context, id string) error {
 	}
 }
 
-// probe asks the node whether it has this forwarder, until it responds or ctx ends.
+// probe finds out whether the node has this forwarder. It tries until the node responds or ctx
+// ends.
 func (f *Forwarder) probe(ctx context.Context, id string) error {
 	for !f.running.Load() { // nines.Run starts the servers and the parts at the same time.
 		if backoff.Sleep(ctx, reachInterval) != nil {
 			return errNotRunning
 		}
 	}
+
 	for {
 		err := f.streams.Probe(ctx, id)
 		switch {

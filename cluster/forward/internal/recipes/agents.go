@@ -42,14 +42,17 @@ func (a *agents) connect(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "try again", http.StatusServiceUnavailable)
 		return
 	}
+
 	conn, err := websocket.Accept(w, r, nil)
 	if err != nil {
 		return
 	}
 	defer conn.CloseNow()
+
 	id := a.app.Node().ID() + "." + rand.Text()
 	a.conns.Store(id, conn)
 	defer a.conns.Delete(id)
+
 	// With Set, the delayed write of an older connection could replace the record of a newer one.
 	if swapped, _ := a.records.CompareAndSwap(ctx, name, previous, []byte(id), 0); swapped {
 		<-conn.CloseRead(ctx).Done()
@@ -76,6 +79,7 @@ func (a *agents) deliver(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	conn, ok := a.conns.Load(r.Header.Get("Agent-Connection"))
 	if !ok {
 		http.Error(w, "the agent cannot be reached", http.StatusServiceUnavailable)

@@ -20,7 +20,7 @@ func spread(app *ha.App, name string, loop func(context.Context, *election.Lock)
 		return err
 	}
 
-	takeTurn := func(ctx context.Context) error {
+	runWhileChosen := func(ctx context.Context) error {
 		var watcher sync.WaitGroup
 		defer watcher.Wait()
 		ctx, end := context.WithCancel(ctx)
@@ -29,6 +29,7 @@ func spread(app *ha.App, name string, loop func(context.Context, *election.Lock)
 			awaitChosen(ctx, app.Node(), name, false)
 			end()
 		})
+
 		lock, err := mutex.Lock(ctx)
 		if err == nil {
 			defer lock.Unlock(ctx)
@@ -40,9 +41,10 @@ func spread(app *ha.App, name string, loop func(context.Context, *election.Lock)
 		}
 		return err
 	}
+
 	return app.Add(func(ctx context.Context) (err error) {
 		for err == nil && awaitChosen(ctx, app.Node(), name, true) {
-			err = takeTurn(ctx)
+			err = runWhileChosen(ctx)
 		}
 		return err
 	})
@@ -72,6 +74,7 @@ func volunteer(app *ha.App) error {
 		}
 		return ctx.Err()
 	}
+
 	return errors.Join(node.SetTag("loops", "off"), app.Add(func(ctx context.Context) (err error) {
 		for err == nil {
 			err = offer(ctx)
@@ -87,6 +90,7 @@ func volunteer(app *ha.App) error {
 func awaitChosen(ctx context.Context, node *cluster.Node, name string, want bool) bool {
 	changed := make(chan struct{}, 1)
 	defer node.Notify(changed)()
+
 	for ctx.Err() == nil && chosen(node, name) != want {
 		select {
 		case <-changed:

@@ -19,6 +19,7 @@ func routeKeys(app *ha.App, work func(http.ResponseWriter, *http.Request, *elect
 			http.Error(w, "the key is changing its owner", http.StatusServiceUnavailable)
 		}
 	}))
+
 	return func(w http.ResponseWriter, r *http.Request) {
 		key := r.PathValue("key")
 		mutex, err := app.Mutex("key/"+key, &election.MutexOptions{Owner: app.Node().ID()})
@@ -26,6 +27,7 @@ func routeKeys(app *ha.App, work func(http.ResponseWriter, *http.Request, *elect
 			http.Error(w, "invalid key", http.StatusBadRequest)
 			return
 		}
+
 		if lock, err := mutex.TryLock(r.Context()); err == nil {
 			held.Store(key, lock)
 			context.AfterFunc(lock.Context(), func() {
@@ -33,6 +35,7 @@ func routeKeys(app *ha.App, work func(http.ResponseWriter, *http.Request, *elect
 				lock.Unlock(context.Background())
 			})
 		}
+
 		if owner, err := mutex.Owner(r.Context()); err != nil || owners.Serve(w, r, owner) != nil {
 			http.Error(w, "the key is changing its owner", http.StatusServiceUnavailable)
 		}

@@ -26,6 +26,7 @@ func queueStreams(next http.Handler) http.HandlerFunc {
 			ended := make(chan struct{})
 			defer close(ended)
 			defer streams.CompareAndDelete(session, ended)
+
 			if previous, ok := streams.Swap(session, ended); ok {
 				select {
 				case <-previous.(chan struct{}):

@@ -285,7 +285,7 @@ func TestAPanicIsShown(t *testing.T) {
 			require.Equal(t, http.StatusOK, code)
 			require.Equal(t, 2, strings.Count(string(body), "panicked: oh dear"), string(body))
 		}
-		require.Contains(t, fmt.Sprint(logsOf(t, both[0], "").Nodes[both[1].ID()].Value.Records), "all_test.go", "the log has the stack")
+		require.Contains(t, fmt.Sprint(logsOf(t, both[0], "").Nodes[both[1].ID()].Value.Records), "allnodes_test.go", "the log has the stack")
 	})
 }
 

@@ -181,7 +181,8 @@ func syntaxRemedy(read []byte) string {
 		return ""
 	}
 
-	before, last := bytes.TrimSpace(read[:len(read)-1]), read[len(read)-1]
+	before := bytes.TrimSpace(read[:len(read)-1])
+	last := read[len(read)-1]
 	switch {
 	case bytes.HasSuffix(before, []byte(`\`)):
 		return `: write a backslash as \\`

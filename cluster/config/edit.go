@@ -85,7 +85,8 @@ func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Ou
 		// If the edit is in effect here and only the responses of some peers are missing, it counts
 		// as saved.
 		_, partial := errors.AsType[*cluster.PeersError](err)
-		if partial && now != base && now.Version.By == next.Version.By && now.Version.Number == next.Version.Number {
+		inEffect := now != base && now.Version == next.Version
+		if partial && inEffect {
 			out.Warning = "Some nodes have not confirmed the change, and catch up later: " + hideSecrets(values, err.Error())
 			err = nil
 		}
@@ -183,7 +184,8 @@ func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*sett
 			errs = append(errs, err)
 		} else if string(marshal(value.Interface())) != string(marshal(old.Interface())) {
 			change.New = edit.Redact(displayValue(set.masked(value)))
-			values[set], changes = value, append(changes, change)
+			values[set] = value
+			changes = append(changes, change)
 		}
 	}
 	return values, changes, errors.Join(errs...)
@@ -283,9 +285,10 @@ func origins(edited, old []any) []int {
 		}
 	}
 
+	inPlace := len(edited) == len(old) && changed <= 1
 	for i, element := range edited {
 		origin, unchanged := index[string(marshal(element))]
-		switch inPlace := len(edited) == len(old) && changed <= 1; {
+		switch {
 		case inPlace && (!unchanged || reflect.DeepEqual(element, old[i])):
 			found[i] = i
 		case unchanged:

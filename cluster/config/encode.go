@@ -155,7 +155,7 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 	all := map[string]any{}
 	hidden := map[string]map[string]any{} // the settings with secrets, unmasked, by section
 	for _, s := range sc.settings {
-		if s.local || (s.omitzero && (s.of(v).IsZero() || s.unused(v))) {
+		if s.local || s.omitted(v) {
 			continue
 		}
 
@@ -182,6 +182,11 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 	}
 	p.hash = digest(marshal(all))
 	return p
+}
+
+// omitted reports whether the option omitzero keeps the setting's value in v out of the hash.
+func (s *setting) omitted(v reflect.Value) bool {
+	return s.omitzero && (s.of(v).IsZero() || s.unused(v))
 }
 
 // unused reports whether the setting, or a section around it, says that it has no effect.

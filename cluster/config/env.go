@@ -41,7 +41,9 @@ func (sc *schema) parseEnvironment(vars map[string]string, accept accepts) (*env
 
 	// The order is sorted, so X is known by the time that X_FILE conflicts with it.
 	for _, name := range sortedKeys(vars) {
-		text, direct, viaFile := vars[name], sc.byEnv[name], sc.byEnv[strings.TrimSuffix(name, fileSuffix)]
+		text := vars[name]
+		direct := sc.byEnv[name]
+		viaFile := sc.byEnv[strings.TrimSuffix(name, fileSuffix)]
 
 		var err error
 		switch {
@@ -124,7 +126,8 @@ func (f valueFile) read() (json.RawMessage, error) {
 
 // fromText converts the text of a variable to JSON. Errors begin with source.
 func (s *setting) fromText(text, source string) (json.RawMessage, error) {
-	t, trimmed := indirect(s.typ), strings.TrimSpace(text)
+	t := indirect(s.typ)
+	trimmed := strings.TrimSpace(text)
 
 	var v any
 	var err error
@@ -133,7 +136,8 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 		v = text
 	case reflect.PointerTo(t).Implements(textUnmarshaler):
 		u, _ := reflect.TypeAssert[encoding.TextUnmarshaler](reflect.New(t))
-		v, err = u, u.UnmarshalText([]byte(text))
+		err = u.UnmarshalText([]byte(text))
+		v = u
 	case t.Kind() == reflect.String:
 		v = text
 		if !strings.Contains(text, "\n") {
@@ -158,8 +162,9 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 		raw, err = json.Marshal(v)
 	}
 	if err == nil {
+		raw, unitless, err = s.normalize(parseJSON(raw))
 		// For an object or a list, the error of normalize is more exact than those below.
-		if raw, unitless, err = s.normalize(parseJSON(raw)); err != nil && (raw[0] == '{' || raw[0] == '[') {
+		if err != nil && (raw[0] == '{' || raw[0] == '[') {
 			return nil, fmt.Errorf("%s: %w", source, err)
 		}
 	}
@@ -193,7 +198,8 @@ func splitList(text string) ([]string, error) {
 		repeated := false
 		for _, pair := range keywordPair.FindAllStringSubmatch(line, -1) {
 			if key := pair[1]; postgresKeyword.MatchString(key) {
-				repeated, seen[key] = repeated || seen[key], true
+				repeated = repeated || seen[key]
+				seen[key] = true
 			}
 		}
 

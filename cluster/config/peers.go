@@ -151,12 +151,14 @@ func (s *Store[T]) requestMember(ctx context.Context, n *cluster.Node, id, topic
 
 	for {
 		select {
-		case a := <-done:
+		case r := <-done:
 			switch {
-			case errors.Is(a.err, cluster.ErrNoMember), errors.Is(a.err, cluster.ErrNoHandler), a.err != nil && n.Fate(id) == cluster.FateFailed:
+			case errors.Is(r.err, cluster.ErrNoMember), errors.Is(r.err, cluster.ErrNoHandler):
+				return Version{}, nil
+			case r.err != nil && n.Fate(id) == cluster.FateFailed:
 				return Version{}, nil // a failed member catches up when it returns
 			}
-			return a.v, a.err
+			return r.v, r.err
 		case <-changed:
 			if n.Fate(id) == cluster.FateFailed {
 				cancel()

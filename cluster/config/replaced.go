@@ -25,7 +25,8 @@ func (s *Store[T]) findReplaced(own, adopted *state[T]) replacements {
 	for _, name := range s.changed(own, adopted) {
 		key := strings.ToLower(name)
 		_, saved := adopted.Changes[key]
-		if omittedSecret := s.schema.byName[key].hasSecret && own.doc.Values[name] == nil; !saved && !omittedSecret {
+		omittedSecret := s.schema.byName[key].hasSecret && own.doc.Values[name] == nil
+		if !saved && !omittedSecret {
 			found[name] = s.valueDigest(adopted, name)
 		}
 	}

@@ -209,7 +209,8 @@ func (s *Store[T]) write(st *state[T]) error {
 	}
 	// The version is written last. After a crash between the two writes it is too low, and the node
 	// catches up from its peers.
-	if err := replace(s.cfg.Path+versionSuffix, append(marshal(versionFile{st.history, st.at, st.replaced}), '\n'), fileMode); err != nil {
+	version := append(marshal(versionFile{st.history, st.at, st.replaced}), '\n')
+	if err := replace(s.cfg.Path+versionSuffix, version, fileMode); err != nil {
 		return fmt.Errorf("config: file %q cannot be written: %w", s.cfg.Path+versionSuffix, err)
 	}
 	return nil
@@ -224,7 +225,8 @@ func (s *Store[T]) readOnly(st *state[T]) bool {
 func (s *Store[T]) applyEdit(base *state[T], fn func(c *T) error) (*document, error) {
 	copied := new(T)
 	*copied = *base.values
-	now, before := reflect.ValueOf(copied).Elem(), reflect.ValueOf(base.values).Elem()
+	now := reflect.ValueOf(copied).Elem()
+	before := reflect.ValueOf(base.values).Elem()
 
 	// Slices, maps and pointers are copied through JSON, so that fn cannot modify base.
 	for _, set := range s.schema.settings {

@@ -43,7 +43,8 @@ const (
 // Settings lists all settings in the order of T, with the source of each value. Secrets are masked.
 func (s *Store[T]) Settings() []Setting {
 	st := s.current.Load()
-	v, opened := reflect.ValueOf(st.values).Elem(), reflect.ValueOf(s.initial.values).Elem()
+	v := reflect.ValueOf(st.values).Elem()
+	opened := reflect.ValueOf(s.initial.values).Elem()
 
 	list := make([]Setting, 0, len(s.schema.settings))
 	for _, set := range s.schema.settings {
@@ -253,7 +254,8 @@ func (s *Store[T]) Stats() Stats {
 // pending returns the restart settings whose values in st differ from those at Open.
 func (s *Store[T]) pending(st *state[T]) []string {
 	var names []string
-	v, opened := reflect.ValueOf(st.values).Elem(), reflect.ValueOf(s.initial.values).Elem()
+	v := reflect.ValueOf(st.values).Elem()
+	opened := reflect.ValueOf(s.initial.values).Elem()
 	for _, set := range s.schema.settings {
 		if set.restart && !set.same(v, opened) {
 			names = append(names, set.name)

@@ -361,7 +361,8 @@ func (s *Store[T]) install(st *state[T], why string) {
 // changed returns the names of the settings whose values differ between a and b.
 func (s *Store[T]) changed(a, b *state[T]) []string {
 	var names []string
-	va, vb := reflect.ValueOf(a.values).Elem(), reflect.ValueOf(b.values).Elem()
+	va := reflect.ValueOf(a.values).Elem()
+	vb := reflect.ValueOf(b.values).Elem()
 	for _, set := range s.schema.settings {
 		if !set.same(va, vb) {
 			names = append(names, set.name)

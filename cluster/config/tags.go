@@ -194,7 +194,8 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 
 	var differences []string
 	slots := assignSlots(sortedKeys(now.fingerprint.sections), maxSections)
-	own, theirs := sectionsTag(now.fingerprint), m.Tags[tagSections]
+	own := sectionsTag(now.fingerprint)
+	theirs := m.Tags[tagSections]
 	sameNames := len(theirs) >= 4 && own[:4] == theirs[:4]
 	switch {
 	case hash == now.fingerprint.hash:
@@ -208,7 +209,8 @@ func (s *Store[T]) compareMember(m cluster.Member) []cluster.Reason {
 		}
 	}
 
-	if names := secretsDiffer(macs, m.Tags[tagSecrets], assignSlots(sortedKeys(now.fingerprint.secrets), maxSecrets)); sameNames && len(names) > 0 {
+	secretSlots := assignSlots(sortedKeys(now.fingerprint.secrets), maxSecrets)
+	if names := secretsDiffer(macs, m.Tags[tagSecrets], secretSlots); sameNames && len(names) > 0 {
 		differences = append(differences, "the secrets of "+sectionsText(names))
 	}
 	if len(differences) == 0 {

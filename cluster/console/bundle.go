@@ -127,7 +127,8 @@ func (h *Handler) processInfo() map[string]any {
 		for _, m := range info.Deps {
 			modules[m.Path] = m.Version
 		}
-		about["program"], about["modules"] = info.Path, modules
+		about["program"] = info.Path
+		about["modules"] = modules
 		for _, s := range info.Settings {
 			if strings.HasPrefix(s.Key, "vcs.") {
 				about[s.Key] = s.Value

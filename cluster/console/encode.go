@@ -107,7 +107,7 @@ func writeStruct(b *bytes.Buffer, v reflect.Value, depth int) {
 	b.WriteByte('{')
 	first := true
 	for _, f := range reflect.VisibleFields(v.Type()) {
-		if !f.IsExported() || (f.Anonymous && f.Type.Kind() == reflect.Struct) || (len(f.Index) > 1 && !promoted(v.Type(), f)) {
+		if !isEncoded(v.Type(), f) {
 			continue
 		}
 		fv, err := v.FieldByIndexErr(f.Index)
@@ -129,6 +129,16 @@ func writeStruct(b *bytes.Buffer, v reflect.Value, depth int) {
 		encodeValue(b, fv, depth+1)
 	}
 	b.WriteByte('}')
+}
+
+// isEncoded reports whether writeStruct writes the field f of t. An embedded struct is left out,
+// because its fields are written as those of t.
+func isEncoded(t reflect.Type, f reflect.StructField) bool {
+	isEmbeddedStruct := f.Anonymous && f.Type.Kind() == reflect.Struct
+	if !f.IsExported() || isEmbeddedStruct {
+		return false
+	}
+	return len(f.Index) <= 1 || promoted(t, f)
 }
 
 // promoted reports whether f is the field that its name selects.
@@ -176,7 +186,9 @@ func snakeCase(name string) string {
 	rs := []rune(name)
 	for i, r := range rs {
 		if unicode.IsUpper(r) {
-			startsWord := i > 0 && (!unicode.IsUpper(rs[i-1]) || (i+1 < len(rs) && unicode.IsLower(rs[i+1])))
+			// After a run of capitals, as in HTTPServer, a word starts at the last one.
+			beforeLower := i+1 < len(rs) && unicode.IsLower(rs[i+1])
+			startsWord := i > 0 && (!unicode.IsUpper(rs[i-1]) || beforeLower)
 			if startsWord && rs[i-1] != '_' {
 				b.WriteByte('_')
 			}

@@ -160,7 +160,8 @@ func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	j, redact := list[0], h.redactor()
+	j := list[0]
+	redact := h.redactor()
 	for _, text := range []*string{&j.Note, &j.Error, &j.UniqueKey, &j.LimitKey, &j.OrderKey} {
 		*text = redact.text(*text)
 	}

@@ -94,6 +94,12 @@ var (
 	jobSearchTime       = 100 * time.Millisecond
 )
 
+// needsWindow reports whether a search for f may have to read many jobs that do not match.
+func (f jobFilter) needsWindow() bool {
+	selective := f.Kind+f.Queue+f.Schedule != "" || len(f.States) > 0 || f.Batch != 0
+	return f.IDs == nil && selective
+}
+
 // searchJobs returns up to f.Limit jobs, newest first. If next is not 0, older jobs may match too,
 // and the search continues with f.Before set to next.
 func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job, next int64, err error) {
@@ -110,9 +116,8 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 	limit := f.Limit
 	deadline := time.Now().Add(jobSearchTime)
 	for {
-		// A filter that may match few jobs gets a window. That begins at the newest job that still
-		// exists, which skips the IDs of pruned ones.
-		if f.IDs == nil && (f.Kind+f.Queue+f.Schedule != "" || len(f.States) > 0 || f.Batch != 0) {
+		// A window begins at the newest job that still exists, which skips the IDs of pruned ones.
+		if f.needsWindow() {
 			newest, err := browse(jobFilter{Before: f.Before, Limit: 1})
 			if err != nil || len(newest) == 0 {
 				return list, 0, err
@@ -122,7 +127,8 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 
 		f.Limit = limit + 1 - len(list) // the extra job shows that there is another page
 		found, err := browse(f)
-		switch list = append(list, found...); {
+		list = append(list, found...)
+		switch {
 		case len(list) > limit:
 			return list[:limit], list[limit-1].ID, nil
 		case err != nil || f.MinID <= f.Batch:

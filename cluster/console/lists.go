@@ -218,7 +218,9 @@ func mergePages(results map[string]nodeResult[nodePage], limit int) mergedPage {
 	keys := slices.Sorted(maps.Keys(rows))
 	for i, key := range keys {
 		page.Rows = append(page.Rows, rows[key])
-		if (end != nil && key == string(end)) || (i+1 == limit && limit < len(keys)) {
+		atEnd := end != nil && key == string(end)
+		fullWithMore := i+1 == limit && limit < len(keys)
+		if atEnd || fullWithMore {
 			page.Next = base64.RawURLEncoding.EncodeToString([]byte(key))
 			break
 		}

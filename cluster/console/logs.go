@@ -299,13 +299,15 @@ func (h *Handler) handleLogs(_ context.Context, _ string, q logsQuery) (nodeLogs
 		return nodeLogs{}, err
 	}
 
-	out := nodeLogs{Level: l.Level().String(), Records: l.Records(q.After[h.cfg.Node.ID()], level, min(cmp.Or(max(q.Limit, 0), 200), 5000))}
+	limit := min(cmp.Or(max(q.Limit, 0), 200), 5000)
+	out := nodeLogs{Level: l.Level().String(), Records: l.Records(q.After[h.cfg.Node.ID()], level, limit)}
 	// Redact again. The Handler may know secrets that the Logs does not, or that were added after a
 	// record was kept.
 	redact := h.redactor()
 	for i := range out.Records {
 		r := &out.Records[i]
-		r.Message, r.Attrs = redact.text(r.Message), slices.Clone(r.Attrs)
+		r.Message = redact.text(r.Message)
+		r.Attrs = slices.Clone(r.Attrs) // The kept record shares them.
 		for j, a := range r.Attrs {
 			r.Attrs[j][1] = redact.text(a[1])
 		}
@@ -314,7 +316,8 @@ func (h *Handler) handleLogs(_ context.Context, _ string, q logsQuery) (nodeLogs
 	l.core.mu.Lock()
 	if l.core.revert != nil {
 		until := l.core.until
-		out.Until, out.Usual = &until, l.core.baseLevel.String()
+		out.Until = &until
+		out.Usual = l.core.baseLevel.String()
 	}
 	l.core.mu.Unlock()
 	return out, nil

@@ -119,7 +119,8 @@ func standardCards(values []any) (cards []Card, lists map[string]map[string]insp
 		if seen[role] > 1 {
 			card.Name = fmt.Sprint(role, " ", seen[role])
 		}
-		cards, lists[card.Name] = append(cards, card), inspectionOf(p).Lists
+		cards = append(cards, card)
+		lists[card.Name] = inspectionOf(p).Lists
 	}
 	return cards, lists
 }

@@ -41,7 +41,8 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 			var a nodeResult[A]
 			v, err := cluster.RequestJSON[A](ctx, n, id, topic, q)
 			var remote *cluster.RemoteError
-			switch a.cause = err; {
+			a.cause = err
+			switch {
 			case errors.As(err, &remote):
 				a.Error = remote.Text
 			case err != nil:

@@ -161,7 +161,11 @@ func (r redactor) keys(s string) string {
 }
 
 func inBase64(c byte) bool {
-	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '+' || c == '/' || c == '-' || c == '_'
+	switch {
+	case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9':
+		return true
+	}
+	return c == '+' || c == '/' || c == '-' || c == '_'
 }
 
 // file redacts a file of the bundle. In a JSON file it changes only the strings, so that the file

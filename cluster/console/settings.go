@@ -29,7 +29,8 @@ func (h *Handler) localSettings() []config.Setting {
 	list := h.cfg.Settings()
 	for i := range list {
 		if !list[i].Secret {
-			list[i].Value, list[i].Override = redact.text(list[i].Value), redact.text(list[i].Override)
+			list[i].Value = redact.text(list[i].Value)
+			list[i].Override = redact.text(list[i].Override)
 		}
 	}
 	return list

@@ -38,7 +38,8 @@ type report struct {
 func (h *Handler) localCards(ctx context.Context) (cards []CardStatus, ready bool) {
 	results, ready := h.monitor.Examine(ctx)
 	results = results[1:] // the node's own findings have their own place
-	cards, redact := []CardStatus{}, h.redactor()
+	cards = []CardStatus{}
+	redact := h.redactor()
 
 	for i, c := range h.cfg.Cards {
 		out := CardStatus{Name: c.Name, Level: "green", Stats: json.RawMessage("null")}
@@ -52,7 +53,8 @@ func (h *Handler) localCards(ctx context.Context) (cards []CardStatus, ready boo
 
 		if err != nil {
 			out.Level, out.Error, out.Remedy = classify(err)
-			out.Error, out.Remedy = redact.text(out.Error), redact.text(out.Remedy)
+			out.Error = redact.text(out.Error)
+			out.Remedy = redact.text(out.Remedy)
 		}
 		for _, a := range c.Actions {
 			out.Actions = append(out.Actions, ActionInfo{a.Name, a.Every, a.Ask})
@@ -85,7 +87,8 @@ func (h *Handler) handleStatus(ctx context.Context, _ string, _ struct{}) (repor
 
 // report runs all checks and returns this node's report.
 func (h *Handler) report(ctx context.Context) report {
-	n, redact := h.cfg.Node, h.redactor()
+	n := h.cfg.Node
+	redact := h.redactor()
 	cards, ready := h.localCards(ctx)
 	out := report{Cards: cards, Ready: ready, Reasons: []Reason{}, Sees: map[string]string{}}
 
@@ -168,7 +171,8 @@ func (h *Handler) status(ctx context.Context) Status {
 	})
 	wg.Wait()
 
-	self, redact := n.ID(), h.redactor()
+	self := n.ID()
+	redact := h.redactor()
 	results[self] = nodeResult[report]{Value: &own}
 	doc := Status{
 		Schema:       1,

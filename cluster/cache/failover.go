@@ -90,7 +90,8 @@ func (r *recentServers) changed(server string) bool {
 		}
 	}
 
-	r.ages[server], r.returned = 0, r.returned && !changed
+	r.ages[server] = 0
+	r.returned = r.returned && !changed
 	return changed
 }
 

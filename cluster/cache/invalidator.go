@@ -258,8 +258,7 @@ func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 
 	// Startup code would wait for the Node to join, which it does only after that code has
 	// returned.
-	if n := inv.cfg.Node; inv.cfg.DeferAtStartup && !inv.running.Load() && n.Alive() == nil &&
-		!errors.Is(n.Check(ctx), cluster.ErrClosed) {
+	if inv.cfg.DeferAtStartup && inv.isStarting(ctx) {
 		inv.deferred.Do(func() { go inv.sendDeferred() })
 		return nil
 	}
@@ -275,6 +274,12 @@ func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 		return err // callers may assert its type
 	}
 	return fmt.Errorf("cache: invalidate in %q: %w", inv.cfg.Name, err)
+}
+
+// isStarting reports whether Run has not been called, and the Node has neither joined nor stopped.
+func (inv *Invalidator) isStarting(ctx context.Context) bool {
+	n := inv.cfg.Node
+	return !inv.running.Load() && n.Alive() == nil && !errors.Is(n.Check(ctx), cluster.ErrClosed)
 }
 
 // sendDeferred empties the other nodes' caches once the Node has joined. It has no caller to report

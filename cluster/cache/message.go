@@ -60,7 +60,8 @@ func decodeInvalidation(b []byte) (m invalidation) {
 			return invalidation{all: true}
 		}
 		end := n + int(size)
-		m.keys, b = append(m.keys, string(b[n:end])), b[end:]
+		m.keys = append(m.keys, string(b[n:end]))
+		b = b[end:]
 	}
 	return m
 }

@@ -28,6 +28,14 @@ func (p pattern) matches(s string) bool {
 	return p.text == s || (p.isPrefix && strings.HasPrefix(s, p.text))
 }
 
+// covers reports whether p invalidates an entry with the key and the tags.
+func (p pattern) covers(key string, tags []string) bool {
+	if p.isTag {
+		return slices.ContainsFunc(tags, p.matches)
+	}
+	return p.matches(key)
+}
+
 // mark returns the position for a later call of covers.
 func (r *recent) mark() uint64 {
 	if r.ring == nil {
@@ -66,7 +74,7 @@ func (r *recent) covers(mark uint64, key string, tags []string) bool {
 	}
 
 	for i := mark; i < r.next; i++ {
-		if p := r.ring[i%recentSize]; (p.isTag && slices.ContainsFunc(tags, p.matches)) || (!p.isTag && p.matches(key)) {
+		if r.ring[i%recentSize].covers(key, tags) {
 			return true
 		}
 	}

@@ -45,10 +45,17 @@ func (v *view) losses() uint64 { return v.node.Absences() + v.arbiter.Crashes() 
 // current reports whether the result of the last update still holds. It does not wait for update.
 func (v *view) current(epoch uint64) bool {
 	// The Node checks the clock in Tag, so a process that has just resumed notices its pause before
-	// it serves an entry. updating is read last: update sets it before it changes the other
-	// conditions, so a caller that passes all of them runs after the cache has been emptied.
-	return v.node.Tag(v.node.ID(), cluster.TagPaused) == "" && len(v.changed) == 0 &&
-		v.losses() == v.lost.Load() && epoch == v.epoch.Load() && !v.updating.Load()
+	// it serves an entry.
+	if v.node.Tag(v.node.ID(), cluster.TagPaused) != "" {
+		return false
+	}
+	if len(v.changed) != 0 || v.losses() != v.lost.Load() || epoch != v.epoch.Load() {
+		return false
+	}
+
+	// updating is read last. update sets it before it changes the other conditions, so a caller
+	// that passes all of them runs after the cache has been emptied.
+	return !v.updating.Load()
 }
 
 // update reads the Node's state, and calls flush if this node may have missed an invalidation or

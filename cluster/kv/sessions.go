@@ -44,7 +44,8 @@ func (s *SessionStore) AllCtx(ctx context.Context) (map[string][]byte, error) {
 	all := map[string][]byte{}
 
 	// A name is the namespace, a zero byte and the key, so this range holds exactly the namespace.
-	first, end := v.name(""), []byte(v.namespace+"\x01")
+	first := v.name("")
+	end := []byte(v.namespace + "\x01")
 
 	_, err := v.run(ctx, "list sessions", v.repeatable, func(q expiring.Querier) (bool, error) {
 		rows, err := q.QueryContext(ctx, v.sql.list, first, end)

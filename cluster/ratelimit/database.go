@@ -64,8 +64,15 @@ func newDatabase(t *expiring.Table, timeout time.Duration, log *slog.Logger) *da
 // handle, it admits one call per retryInterval.
 func (d *database) usable() bool {
 	o := d.outage.Load()
-	return o == nil || (d.watchers.Load() == 0 && time.Since(o.tried) >= retryInterval &&
-		d.outage.CompareAndSwap(o, &outage{o.err, time.Now()}))
+	if o == nil {
+		return true
+	}
+	if d.watchers.Load() != 0 || time.Since(o.tried) < retryInterval {
+		return false
+	}
+
+	// Of several concurrent calls, the one that renews the time is admitted.
+	return d.outage.CompareAndSwap(o, &outage{o.err, time.Now()})
 }
 
 // take requests tokens. If ctx ends before the statement is sent, it returns errAbandoned.

@@ -84,7 +84,8 @@ func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	now, e := m.now(), m.entries[c.rule]
+	now := m.now()
+	e := m.entries[c.rule]
 	if e == nil {
 		if len(m.entries) >= m.maxKeys {
 			m.evictLocked(now)
@@ -285,7 +286,8 @@ func (m *memory) own(r rule) (u usage, tokens int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	now, e := m.now(), m.entries[r]
+	now := m.now()
+	e := m.entries[r]
 	if e == nil {
 		return u, 0
 	}

@@ -40,8 +40,9 @@ func (l *Limiter) Remaining(ctx context.Context, limit Limit) (n int, refill tim
 		return 0, 0, fmt.Errorf("ratelimit: %w", ctx.Err())
 	}
 
-	// The database counts this node's batch as used, although it is still available here.
-	if own, tokens := l.memory.own(r); shared {
+	own, tokens := l.memory.own(r)
+	if shared {
+		// The database counts this node's batch as used, although it is still available here.
 		u.used -= tokens
 	} else {
 		u = own

@@ -85,7 +85,8 @@ func (w *resetWatcher) since(ctx context.Context, seen uint64) bool {
 		// The next query is not due while this one can still be in flight. poll sets the usual time
 		// once it has ended.
 		waiting, done := context.WithTimeout(context.Background(), resetWait)
-		w.next, w.done = now.Add(max(resetInterval, w.db.timeout)), waiting.Done()
+		w.next = now.Add(max(resetInterval, w.db.timeout))
+		w.done = waiting.Done()
 		go w.poll(now, done)
 	}
 	done := w.done

@@ -100,9 +100,7 @@ func memberMetrics(t *prom.Table, stats cluster.Stats, members []cluster.Member)
 	started := t.Gauges("node_start_time_seconds", "When this process started, in seconds since the epoch.")
 
 	count := map[string]float64{}
-	// A name and an address recur with each restart. Of the processes that share them, the linked
-	// one is reported, or else the youngest. Age alone is not enough, because a dead process can
-	// have the higher ID if its clock was ahead.
+	// A name and an address recur with each restart, so only one of their processes is reported.
 	peers := map[[2]string]cluster.Member{}
 	for _, m := range members {
 		count[string(m.State)]++
@@ -116,8 +114,7 @@ func memberMetrics(t *prom.Table, stats cluster.Stats, members []cluster.Member)
 		if m.Addr == "" && m.Name != "" {
 			key[1] = m.ID // nodes without a port often share their host name too
 		}
-		other := peers[key]
-		if m.State != cluster.FateLeft && ((m.Linked && !other.Linked) || (m.Linked == other.Linked && m.ID >= other.ID)) {
+		if m.State != cluster.FateLeft && supersedes(m, peers[key]) {
 			peers[key] = m
 		}
 	}
@@ -126,6 +123,16 @@ func memberMetrics(t *prom.Table, stats cluster.Stats, members []cluster.Member)
 		fated(count[fate], fate)
 	}
 	return peers
+}
+
+// supersedes reports whether m is reported in place of other, which has the same labels. The linked
+// process is, or else the youngest. Age alone is not enough, because a dead process can have the
+// higher ID if its clock was ahead.
+func supersedes(m, other cluster.Member) bool {
+	if m.Linked != other.Linked {
+		return m.Linked
+	}
+	return m.ID >= other.ID
 }
 
 func peerMetrics(t *prom.Table, stats cluster.Stats, peers map[[2]string]cluster.Member) {

@@ -46,14 +46,18 @@ func (n *Network) DropUDP(host string) { n.filter(dropUDP, host) }
 func (n *Network) filter(a action, host string) {
 	n.change(func() {
 		m := n.machineLocked(host)
-		n.faults[fault{a, m, nil}], n.faults[fault{a, nil, m}] = true, true
+		n.faults[fault{a, m, nil}] = true
+		n.faults[fault{a, nil, m}] = true
 	})
 }
 
 // hasLocked reports whether a rule with the action covers the traffic from one host to another.
 func (n *Network) hasLocked(a action, from, to *machine) bool {
+	if from == to {
+		return false
+	}
 	f := n.faults
-	return from != to && (f[fault{a, from, to}] || f[fault{a, from, nil}] || f[fault{a, nil, to}])
+	return f[fault{a, from, to}] || f[fault{a, from, nil}] || f[fault{a, nil, to}]
 }
 
 func (n *Network) passesTCPLocked(from, to *machine) bool {

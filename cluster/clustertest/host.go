@@ -87,7 +87,8 @@ func (h *Host) bindLocked(network, addr string, taken func(uint16) bool) (uint16
 	}
 	if host != "" && host != h.machine.name {
 		ip, err := netip.ParseAddr(host)
-		if err != nil || (ip != h.machine.ip && !ip.IsLoopback() && !ip.IsUnspecified()) {
+		isOwn := ip == h.machine.ip || ip.IsLoopback() || ip.IsUnspecified()
+		if err != nil || !isOwn {
 			return fail(os.NewSyscallError("bind", syscall.EADDRNOTAVAIL))
 		}
 	}
@@ -172,7 +173,10 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 	begin := time.Now()
 	for try := 0; ; {
 		n.mu.Lock()
-		dead, paused, roundTrip, changed := h.dead, h.machine.paused, time.Duration(0), n.changed.wait()
+		dead := h.dead
+		paused := h.machine.paused
+		roundTrip := time.Duration(0)
+		changed := n.changed.wait()
 		if to != nil {
 			roundTrip = n.delayLocked(h.machine, to) + n.delayLocked(to, h.machine)
 		}

@@ -118,7 +118,8 @@ func (n *Network) machineLocked(name string) *machine {
 		panic(fmt.Sprintf("clustertest: host %q: the name must not be empty, and there are %d at most", name, 1<<16))
 	}
 	m := &machine{name: name, ip: netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})}
-	n.machines[name], n.byIP[m.ip] = m, m
+	n.machines[name] = m
+	n.byIP[m.ip] = m
 	return m
 }
 
@@ -183,7 +184,8 @@ func (n *Network) CutOneWay(from, to string) {
 func (n *Network) CutPair(a, b string) {
 	n.change(func() {
 		x, y := n.machineLocked(a), n.machineLocked(b)
-		n.cuts[[2]*machine{x, y}], n.cuts[[2]*machine{y, x}] = true, true
+		n.cuts[[2]*machine{x, y}] = true
+		n.cuts[[2]*machine{y, x}] = true
 	})
 }
 

@@ -66,7 +66,8 @@ func (c *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 		dest = from
 	}
 	lost := n.loss > 0 && dest != from && n.rng.Float64() < n.loss
-	if lost || from.paused || dest == nil || dest.proc == nil || !n.passesUDPLocked(from, dest) {
+	noReceiver := dest == nil || dest.proc == nil
+	if lost || from.paused || noReceiver || !n.passesUDPLocked(from, dest) {
 		return len(b), nil
 	}
 

@@ -74,8 +74,10 @@ func (n *Network) pairLocked(near, far *Host, nearPort, farPort uint16) (a, b *c
 	in.writer = b
 	in.reader = a
 
-	near.conns[a], far.conns[b] = struct{}{}, struct{}{}
-	n.halves[out], n.halves[in] = struct{}{}, struct{}{}
+	near.conns[a] = struct{}{}
+	far.conns[b] = struct{}{}
+	n.halves[out] = struct{}{}
+	n.halves[in] = struct{}{}
 	return a, b
 }
 
@@ -251,7 +253,8 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, io.EOF
 		}
 
-		changed, until := c.changed.wait(), c.readDeadline
+		changed := c.changed.wait()
+		until := c.readDeadline
 		n.mu.Unlock()
 		if err != nil {
 			return 0, c.fail("read", err)
@@ -288,13 +291,15 @@ func (c *conn) Write(b []byte) (done int, err error) {
 			}
 		}
 
-		finished := err != nil || (done == len(b) && (owner || len(b) == 0))
+		wroteAll := done == len(b) && (owner || len(b) == 0)
+		finished := err != nil || wroteAll
 		if finished && owner {
 			c.writing = false
 			c.changed.wake()
 		}
 
-		changed, until := c.changed.wait(), c.writeDeadline
+		changed := c.changed.wait()
+		until := c.writeDeadline
 		n.mu.Unlock()
 		if err != nil {
 			return done, c.fail("write", err)

@@ -286,7 +286,8 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 	}
 
 	a.tables = append(a.tables, func(ctx context.Context) error { return createNodeTables(ctx, cfg, discovery, a.db) })
-	if a.node, err = cluster.New(cfg); err == nil && o.NoLinks {
+	a.node, err = cluster.New(cfg)
+	if err == nil && o.NoLinks {
 		serving.Of(a.node).Unlink()
 	}
 	return err

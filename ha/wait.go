@@ -29,8 +29,7 @@ func (a *App) awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Durati
 	var logged time.Time
 	for try := 0; ; try++ {
 		err := checkMaster(ctx, pool)
-		// The dialect is unknown until the server has responded.
-		if err == nil || dialect.Postgres.Permanent(err) || dialect.MySQL.Permanent(err) || dialect.SQLite.Permanent(err) {
+		if err == nil || isPermanent(err) {
 			return a.source.explain(err)
 		}
 
@@ -47,6 +46,12 @@ func (a *App) awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Durati
 			return fmt.Errorf("wait for the database: %w: %w", err, last)
 		}
 	}
+}
+
+// isPermanent reports whether waiting cannot cure err. It tries each dialect, because that is unknown
+// until the server has responded.
+func isPermanent(err error) bool {
+	return dialect.Postgres.Permanent(err) || dialect.MySQL.Permanent(err) || dialect.SQLite.Permanent(err)
 }
 
 // awaitSameDatabase repeats requireSameDatabase until the deadline, for as long as only one pool may

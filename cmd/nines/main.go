@@ -151,7 +151,8 @@ func readJobs(ctx context.Context, target *cli.Target, filter url.Values, limit 
 		if _, err := target.Request(ctx, "joblist.json?"+filter.Encode(), nil, &page); err != nil {
 			return nil, err
 		}
-		list, more = append(list, page.Jobs...), page.Next != 0
+		list = append(list, page.Jobs...)
+		more = page.Next != 0
 		filter.Set("before", fmt.Sprint(page.Next))
 	}
 	return list, nil

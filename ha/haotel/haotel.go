@@ -43,7 +43,8 @@ type Options struct {
 // Jobs returns a copy of cfg with tracing as its outermost middleware. cfg and opts may be nil.
 // Each attempt at a job then starts a trace, with a link to the span that enqueued it on any node.
 func Jobs(cfg *jobs.Config, opts *Options) *jobs.Config {
-	c, o := *cmp.Or(cfg, new(jobs.Config)), cmp.Or(opts, new(Options))
+	c := *cmp.Or(cfg, new(jobs.Config))
+	o := cmp.Or(opts, new(Options))
 	m := middleware{
 		cmp.Or(o.TracerProvider, otel.GetTracerProvider()).Tracer("github.com/nines-go/nines/ha/haotel"),
 		cmp.Or[propagation.TextMapPropagator](o.Propagator, propagation.TraceContext{}),

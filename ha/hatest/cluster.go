@@ -133,7 +133,7 @@ func (c *Cluster) RunSchedule(name string) {
 
 	err := errors.New("no running node has jobs")
 	for _, runner := range partsOf[*jobs.Runner](c) {
-		// A runner that does not know the schedule returns ErrNotFound, and the next one is tried.
+		// After ErrNotFound the next runner is tried, as its node may have yet to store the schedule.
 		if err = runSchedule(ctx, runner, name); !errors.Is(err, jobs.ErrNotFound) {
 			break
 		}
@@ -168,7 +168,8 @@ func runSchedule(ctx context.Context, runner *jobs.Runner, name string) error {
 // A job that has failed for good does not fail the test.
 func (c *Cluster) WaitIdle() {
 	c.t.Helper()
-	running, runners := c.running(), partsOf[*jobs.Runner](c)
+	running := c.running()
+	runners := partsOf[*jobs.Runner](c)
 	if len(running) == 0 {
 		c.t.Fatal("hatest: WaitIdle: no node is running")
 	}

@@ -22,7 +22,8 @@ func checkJobs(ctx context.Context, runner *jobs.Runner) (newest int64, _ error)
 		case job.State != jobs.StatePending:
 			return 0, describe(job)
 		default:
-			pending[job.ID], firstOfKey[job.OrderKey] = job, job.ID
+			pending[job.ID] = job
+			firstOfKey[job.OrderKey] = job.ID
 		}
 		newest = max(newest, job.ID)
 	}

@@ -106,8 +106,8 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		return nil
 	}})
 
-	// Each of the program's parts gets a step and a deadline of its own, so that a slow one does
-	// not use up the time of the others.
+	// Without overlap, each of the program's parts gets a step and a deadline of its own, so that
+	// a slow one does not use up the time of the others.
 	for _, s := range all {
 		ofProgram := s.name == stepOwn || s.name == stepClose
 		if ofProgram && !overlap {

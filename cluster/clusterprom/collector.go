@@ -100,6 +100,7 @@ func memberMetrics(t *prom.Table, stats cluster.Stats, members []cluster.Member)
 	started := t.Gauges("node_start_time_seconds", "When this process started, in seconds since the epoch.")
 
 	count := map[string]float64{}
+
 	// A name and an address recur with each restart, so only one of their processes is reported.
 	peers := map[[2]string]cluster.Member{}
 	for _, m := range members {

@@ -230,6 +230,7 @@ func (n *Network) change(fn func()) {
 	for h := range n.halves {
 		halves = append(halves, h)
 	}
+
 	// The order of the map would not be reproducible.
 	slices.SortFunc(halves, func(a, b *half) int { return int(a.number) - int(b.number) })
 	for _, h := range halves {

@@ -205,6 +205,7 @@ func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Val
 	case string(raw) == "null": // in the file, null would mean the default
 		return value, fmt.Errorf("%s is null: give %s", s.name, describeType(s.typ))
 	}
+
 	// Keys that are repeated with different values would be lost in the tree, so the text is
 	// normalized first. setting.normalize would also decode it, which fails for placeholders.
 	n := normalized(parseJSON(raw), s.typ, s.name)

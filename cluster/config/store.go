@@ -183,7 +183,7 @@ func (s *Store[T]) checkUnits(text []byte, doc *document, saved Version) error {
 	for _, name := range doc.unitless {
 		switch {
 		case now != nil && reflect.DeepEqual(tree(now.doc.Values[name]), tree(doc.Values[name])):
-		// The value is in effect already.
+			// The value is in effect already.
 		case now != nil && saved.Compare(now.Version) > 0,
 			now == nil && (saved.Number > 0 || bytes.Equal(text, s.schema.render(doc))):
 			// A reload has found a newer saved version. Or Open has found a file that has a version,

@@ -132,8 +132,8 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 		case len(list) > limit:
 			return list[:limit], list[limit-1].ID, nil
 		case err != nil || f.MinID <= f.Batch:
-			// No older job can match. MinID is 0 in the last window or without windows, and a batch is
-			// older than its members.
+			// Without an error, no older job can match. MinID is 0 in the last window or without
+			// windows, and a batch is older than its members.
 			return list, 0, err
 		case !time.Now().Before(deadline):
 			return list, f.MinID, nil

@@ -145,6 +145,7 @@ func (h *Handler) serveList(w http.ResponseWriter, r *http.Request) {
 	case list.Shared && node == "":
 		node = h.cfg.Node.ID()
 	}
+
 	// If this node lacks the part, it cannot tell whether the list is private. With ProtectData, it
 	// therefore never passes on the right to read one.
 	q.MayAct = mayAct && !h.cfg.ProtectData

@@ -301,6 +301,7 @@ func (h *Handler) handleLogs(_ context.Context, _ string, q logsQuery) (nodeLogs
 
 	limit := min(cmp.Or(max(q.Limit, 0), 200), 5000)
 	out := nodeLogs{Level: l.Level().String(), Records: l.Records(q.After[h.cfg.Node.ID()], level, limit)}
+
 	// Redact again. The Handler may know secrets that the Logs does not, or that were added after a
 	// record was kept.
 	redact := h.redactor()

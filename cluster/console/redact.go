@@ -47,6 +47,7 @@ func newRedactor(secrets func() []string) redactor {
 	if len(all) == 0 {
 		return redactor{}
 	}
+
 	// The longest come first, because one secret may contain another.
 	slices.SortFunc(all, func(a, b string) int { return len(b) - len(a) })
 	pairs := make([]string, 0, 2*len(all))

@@ -135,6 +135,7 @@ func (h *Handler) cachedStatus(ctx context.Context) (Status, error) {
 			s.pending = true
 			s.done = make(chan struct{})
 			s.mu.Unlock()
+
 			// Other requests may be waiting for this result, so the end of ctx must not cancel it.
 			doc := h.status(context.WithoutCancel(ctx))
 

@@ -243,6 +243,7 @@ func (c *Cluster) checkView(p *process) error {
 	slices.Sort(ids)
 
 	alive := p.app.Node().Alive()
+
 	// The IDs are read anew each time, because a node's ID can change until it has joined.
 	isStranger := func(id string) bool {
 		return !slices.ContainsFunc(c.apps, func(app *ha.App) bool { return app.Node().ID() == id })

@@ -52,7 +52,7 @@ type Config struct {
 	Members Membership
 	// DB stores the lease that decides which node leads. If it is nil, leadership is advisory. The
 	// Elector reserves connections of its pool; see
-	// https://github.com/nines-go/nines/blob/main/docs/election.md#connections.
+	// https://github.com/nines-go/nines/blob/main/docs/reference/connections.md#the-librarys-share.
 	DB DB
 	// Name distinguishes elections that share a database and a cluster. It is at most 128 bytes of
 	// printable ASCII without spaces. The default is "default".
@@ -112,6 +112,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	bad := func(field string, value any, remedy string) {
 		errs = append(errs, fmt.Errorf("election: Config.%s is %v: %s", field, value, remedy))
 	}
+
 	var d dialect.Dialect
 	if c.Members == nil {
 		bad("Members", "nil", "set it to the cluster node")
@@ -127,6 +128,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 			d = driverOf(c.DB, bad)
 		}
 	}
+
 	if err := validName(c.Name); err != nil {
 		bad("Name", fmt.Sprintf("%q", c.Name), err.Error())
 	}
@@ -148,9 +150,11 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	case c.EarlyLead == Proven && c.DB == nil:
 		bad("EarlyLead", "Proven", "leave it out without a DB: advisory leadership starts at once")
 	}
+
 	if len(errs) > 0 {
 		return d, errors.Join(errs...)
 	}
+
 	if c.Name == "" {
 		c.Name = "default"
 	}
@@ -166,6 +170,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	return d, nil
 }
 
+// driverOf returns the dialect of db, and reports an unknown driver to bad.
 func driverOf(db DB, bad func(field string, value any, remedy string)) dialect.Dialect {
 	d, err := dialect.Of(db.DriverName())
 	if err != nil {

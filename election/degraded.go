@@ -27,10 +27,12 @@ func (l *loop) reserve() (release func()) {
 	if !e.lock.Supported() {
 		return func() {}
 	}
+
 	share := e.store.Share()
 	if connbudget.Sized(e.cfg.DB) { // any other pool would have to be reachable
 		_ = share.Reserve(l.ctx)
 	}
+
 	release, err := connbudget.Reserve(e.cfg.DB)
 	if err != nil {
 		e.poolTooSmall(err)
@@ -60,9 +62,11 @@ func (e *Elector) lockRefused(err error) {
 	e.degraded.refusedAt = time.Now()
 }
 
+// checkDegraded returns the warning of Check for an Elector that is degraded, or nil.
 func (e *Elector) checkDegraded() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	warn := func(err error, remedy string) error {
 		err = fmt.Errorf("election %q: failover may take a full TTL: %w", e.cfg.Name, err)
 		return health.Warning(err, remedy)

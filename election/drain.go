@@ -17,7 +17,7 @@ const (
 // when it began, and admits new ones meanwhile, so that one slow request does not stall the server.
 // It then pauses: new requests wait for the successor, while the late ones finish.
 //
-// It belongs to a span, and Elector.mu guards it.
+// It belongs to a workPeriod, and Elector.mu guards it.
 type requestDrain struct {
 	early, late int       // ordinary requests in flight
 	deadline    time.Time // zero until it begins
@@ -30,8 +30,9 @@ type drainTimeouts struct {
 	pause time.Duration // well below the time for which a request waits for a leader
 }
 
-// admit counts a request and returns its counter, or nil if it must wait. A pause also covers the
-// question to the successor, and then ends in case no handover follows.
+// admit counts a request and returns its counter, or nil if it must wait. A pause lasts for
+// askTimeout beyond the deadline, while the leader asks its successor whether that is ready. It
+// then ends, in case no handover follows.
 func (d *requestDrain) admit() *int {
 	counter := &d.late
 	if d.deadline.IsZero() {
@@ -39,6 +40,7 @@ func (d *requestDrain) admit() *int {
 	} else if d.paused && time.Since(d.deadline) < askTimeout {
 		return nil
 	}
+
 	*counter++
 	return counter
 }
@@ -58,6 +60,7 @@ func (e *Elector) holdForRequests() bool {
 	if e.unfenced == nil || e.drain.total == 0 {
 		return false
 	}
+
 	d := &e.unfenced.drain
 	now := time.Now()
 	d.endBy(now.Add(e.drain.total), e.wake)
@@ -81,19 +84,21 @@ func (e *Elector) Drain(ctx context.Context) error {
 	if !proxied {
 		return nil
 	}
+
 	e.draining.Store(true)
 	return e.awaitRequests(ctx, func() bool { return len(e.successors()) > 0 })
 }
 
-// awaitRequests waits while needed returns true and the drain goes on, which it ends with ctx.
+// awaitRequests waits while needed returns true and the drain goes on. If ctx ends first, it ends
+// the drain.
 func (e *Elector) awaitRequests(ctx context.Context, needed func() bool) error {
 	defer e.wake()
 	for needed() && e.holdForRequests() {
 		if err := backoff.Sleep(ctx, drainPollInterval); err != nil {
 			e.mu.Lock()
 			defer e.mu.Unlock()
-			if s := e.unfenced; s != nil {
-				s.drain.deadline = time.Now()
+			if period := e.unfenced; period != nil {
+				period.drain.deadline = time.Now()
 			}
 			return err
 		}

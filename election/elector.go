@@ -37,11 +37,11 @@ type Elector struct {
 	mu      sync.Mutex
 	state   State
 	history history
-	// closed and replaced when the state, a span or unreleasedTerm changes
+	// changed is closed and replaced when the state, a work period or unreleasedTerm changes.
 	changed        chan struct{}
 	expiry         *time.Timer // calls expire when the lease's validity ends
-	fenced         *span       // non-nil while fenced work is allowed
-	unfenced       *span       // non-nil while unfenced work is allowed
+	fenced         *workPeriod // non-nil while fenced work is allowed
+	unfenced       *workPeriod // non-nil while unfenced work is allowed
 	unreleasedTerm uint64      // the term held, even while stepping down, or 0
 	running        int         // unfenced callbacks that have not returned
 	stats          Stats
@@ -65,9 +65,9 @@ type heldLease struct {
 	unfenced  bool
 }
 
-// span is an uninterrupted period in which fenced or unfenced work is allowed. Its context ends
-// with it. One term can have several spans.
-type span struct {
+// A workPeriod is an uninterrupted period in which fenced or unfenced work is allowed. Its context
+// ends with it. One term can have several periods.
+type workPeriod struct {
 	term   uint64
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -78,9 +78,9 @@ type span struct {
 	drain      requestDrain
 }
 
-func newSpan(term uint64) *span {
+func newWorkPeriod(term uint64) *workPeriod {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return &span{term: term, ctx: ctx, cancel: cancel}
+	return &workPeriod{term: term, ctx: ctx, cancel: cancel}
 }
 
 // clock reads the monotonic and the wall clock, both relative to start.
@@ -135,6 +135,7 @@ func nonce() string {
 func (e *Elector) coreConfig(nonce string) core.Config {
 	ttl := e.timeouts.lease
 	poll := e.cfg.TTL / 15
+
 	// Jitter keeps the followers from polling in step.
 	poll += time.Duration(nonce[0]) * poll / 2 / 256
 	return core.Config{
@@ -159,6 +160,7 @@ func (e *Elector) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	defer e.life.Finish()
 	defer e.finish("closed")
 	if !ok {
@@ -179,6 +181,7 @@ func (e *Elector) Shutdown(ctx context.Context) error {
 		defer cancel()
 	}
 	_ = e.awaitRequests(drainCtx, func() bool { return true })
+
 	err := e.life.Stop(ctx)
 	if err == nil {
 		e.finish("closed") // Run may never have been called
@@ -186,30 +189,32 @@ func (e *Elector) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// finish ends all spans and publishes the final state.
+// finish ends all work periods and publishes the final state.
 func (e *Elector) finish(reason string) {
 	e.held.Store(nil)
 	e.willing.Store(false)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.done {
 		return
 	}
 	e.done = true
+
 	if e.expiry != nil {
 		e.expiry.Stop()
 	}
-	e.endSpansLocked(ErrClosed)
+	e.endPeriodsLocked(ErrClosed)
 	e.unreleasedTerm = 0
 	e.setStateLocked(State{Reason: reason})
 	e.broadcastLocked()
 }
 
-func (e *Elector) endSpansLocked(cause error) {
-	for _, s := range []**span{&e.unfenced, &e.fenced} {
-		if *s != nil {
-			(*s).cancel(cause)
-			*s = nil
+func (e *Elector) endPeriodsLocked(cause error) {
+	for _, period := range []**workPeriod{&e.unfenced, &e.fenced} {
+		if *period != nil {
+			(*period).cancel(cause)
+			*period = nil
 		}
 	}
 }
@@ -247,16 +252,16 @@ func (e *Elector) post(ev core.Event) {
 // validLease returns this process's lease if it is valid at this moment, and otherwise nil. It
 // reads the clock itself, so it is right even if the loop is late.
 func (e *Elector) validLease() *heldLease {
-	t := e.held.Load()
-	if t == nil || (!t.advisory && e.clock.now().ElapsedAsHolder(t.validFrom) >= e.timeouts.validity()) {
+	held := e.held.Load()
+	if held == nil || (!held.advisory && e.clock.now().ElapsedAsHolder(held.validFrom) >= e.timeouts.validity()) {
 		return nil
 	}
-	return t
+	return held
 }
 
 // IsLeader reports whether this process leads and no previous leader can still be active. The
 // result holds only for the moment of the call, so use Lead for work that takes time.
 func (e *Elector) IsLeader() bool {
-	t := e.validLease()
-	return t != nil && t.unfenced
+	held := e.validLease()
+	return held != nil && held.unfenced
 }

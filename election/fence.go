@@ -44,6 +44,7 @@ func (e *Elector) fence(ctx context.Context, tx Tx, term uint64) (sent core.Now,
 	if err := checkTx(tx); err != nil {
 		return sent, err
 	}
+
 	sent, err = e.checkTerm(ctx, tx, term)
 	if err != nil {
 		rollback(tx)
@@ -55,6 +56,7 @@ func (e *Elector) fence(ctx context.Context, tx Tx, term uint64) (sent core.Now,
 	return sent, err
 }
 
+// checkTerm checks the term against this process's own lease, and then against the database in tx.
 func (e *Elector) checkTerm(ctx context.Context, tx Tx, term uint64) (sent core.Now, err error) {
 	if e.store == nil {
 		return sent, fmt.Errorf("election: Fence without Config.DB: %w", errors.ErrUnsupported)
@@ -62,12 +64,13 @@ func (e *Elector) checkTerm(ctx context.Context, tx Tx, term uint64) (sent core.
 	if e.life.Closed() && e.validLease() == nil {
 		return sent, ErrClosed
 	}
-	t := e.validLease()
-	if t == nil || t.term != term {
+	held := e.validLease()
+	if held == nil || held.term != term {
 		return sent, ErrDeposed
 	}
+
 	sent = e.clock.now()
-	ok, err := e.store.Fence(ctx, tx, term, t.holder)
+	ok, err := e.store.Fence(ctx, tx, term, held.holder)
 	if err != nil {
 		return sent, fmt.Errorf("election: fence: %w", err)
 	}
@@ -103,9 +106,11 @@ func (e *Elector) Commit(ctx context.Context, tx CommitTx, term uint64) error {
 	if err != nil {
 		return err
 	}
+
 	if err := tx.Commit(); err != nil {
 		return fmt.Errorf("election: commit: %w", err)
 	}
+
 	if e.dialect == dialect.SQLite { // the fence was a renewal
 		e.post(core.RenewResult{Outcome: core.Granted, Term: term, Identity: "sqlite", Fenced: true, Sent: sent})
 	}

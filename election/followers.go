@@ -8,9 +8,13 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// followers is what a leader knows of the other candidates' EarlyLead. One that has not stated it
-// may be an older release with Proven. It counts even after it has vanished from the view, because
-// the firewall that fakes the leader's death can also fake the follower's.
+// followers is what a leader knows of the other candidates' EarlyLead. A leader whose lock session
+// is late may continue unfenced work only if every successor would wait for its lease to expire, as
+// one with Quiet does; see sessionIsLate.
+//
+// A candidate that has not stated its setting may be a release before 0.1.6 with Proven. It counts
+// even after it has vanished from the view, because the firewall that fakes the leader's death can
+// also fake the follower's.
 type followers struct {
 	mu    sync.Mutex
 	term  uint64
@@ -48,6 +52,7 @@ func (f *followers) observe(m Membership, term uint64) {
 			f.quiet[id] = false
 		}
 	}
+
 	for id, quiet := range f.quiet {
 		fate := m.Fate(id)
 		diedQuiet := quiet && fate == "dead"
@@ -85,9 +90,11 @@ func (l *loop) shareEarlyLead() {
 	if e.store == nil || e.dialect == dialect.SQLite { // There is no session lock.
 		return
 	}
+
 	if s.HeldTerm != 0 {
 		e.followers.observe(e.cfg.Members, s.HeldTerm)
 	}
+
 	if s.LeaderID == "" || s.Term == l.introduced.term {
 		return
 	}

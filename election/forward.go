@@ -45,12 +45,14 @@ func (e *Elector) HandleLeader(topic string, fn func(ctx context.Context, term u
 	if fn == nil {
 		panic(fmt.Sprintf("election: HandleLeader(%q) of a nil function", topic))
 	}
+
 	e.mu.Lock()
 	if e.handlers == nil {
 		e.handlers = map[string]leaderFunc{}
 	}
 	e.handlers[topic] = fn
 	e.mu.Unlock()
+
 	stopHandle := e.cfg.Members.Handle(e.callTopic(topic), func(ctx context.Context, _ string, payload []byte) ([]byte, error) {
 		return e.serve(ctx, topic, payload), nil
 	})
@@ -74,24 +76,27 @@ func (e *Elector) serve(ctx context.Context, topic string, payload []byte) (resp
 			response = fmt.Appendf([]byte{responseFailed}, "panic: %v", p)
 		}
 	}()
+
 	if len(payload) < 8 {
 		return append([]byte{responseFailed}, "the request is too short"...)
 	}
 	minTerm := binary.BigEndian.Uint64(payload)
+
 	e.mu.Lock()
-	s := e.unfenced
+	period := e.unfenced
 	fn := e.handlers[topic]
-	if e.spanActive(s) && e.preparedLocked(s) && fn != nil && s.term >= minTerm {
+	if e.periodActive(period) && e.preparedLocked(period) && fn != nil && period.term >= minTerm {
 		e.running++
 	} else {
-		s = nil
+		period = nil
 	}
 	e.mu.Unlock()
-	if s == nil || fn == nil {
+	if period == nil || fn == nil {
 		return []byte{responseRefused}
 	}
+
 	var out []byte
-	err, _ := e.runInSpan(ctx, s, true, e.leaveUnfenced, func(ctx context.Context, term uint64) (err error) {
+	err, _ := e.runInPeriod(ctx, period, true, e.leaveUnfenced, func(ctx context.Context, term uint64) (err error) {
 		out, err = fn(ctx, term, payload[8:])
 		return err
 	})
@@ -122,15 +127,18 @@ func (e *Elector) Forward(ctx context.Context, topic string, payload []byte) ([]
 		return nil, err
 	}
 	defer e.life.WarnIfNotRun(e.cfg.Logger, "elector")()
+
 	var last error
 	for try := 0; ; try++ {
 		if e.life.Closed() {
 			return nil, ErrClosed
 		}
+
 		e.mu.Lock()
 		s := e.state
 		changed := e.changed
 		e.mu.Unlock()
+
 		wait := 200 * time.Millisecond
 		if s.LeaderID != "" {
 			response, err := e.call(ctx, s, topic, payload)
@@ -149,6 +157,7 @@ func (e *Elector) Forward(ctx context.Context, topic string, payload []byte) ([]
 			last = fmt.Errorf("election: %s does not serve topic %q as the leader", s.LeaderID, topic)
 			wait = backoff.Delay(try, 5*time.Millisecond, 200*time.Millisecond)
 		}
+
 		timer := time.NewTimer(wait)
 		select {
 		case <-changed:
@@ -180,6 +189,7 @@ func (e *Elector) forwardError(ctx context.Context, last error) error {
 	return errors.Join(last, ctx.Err())
 }
 
+// call sends a request to the leader of s. If that is this node, it calls the handler directly.
 func (e *Elector) call(ctx context.Context, s State, topic string, payload []byte) ([]byte, error) {
 	req := make([]byte, 8+len(payload))
 	binary.BigEndian.PutUint64(req, s.Term)

@@ -40,6 +40,7 @@ func (e *Elector) handlePeerRequest(_ context.Context, from string, payload []by
 	if err := json.Unmarshal(payload, &req); err != nil {
 		return nil, fmt.Errorf("election: decode request: %w", err)
 	}
+
 	switch req.Op {
 	case "ask":
 		if e.willing.Load() && connbudget.StandingOf(e.cfg.DB) == connbudget.Healthy {
@@ -71,6 +72,7 @@ func (e *Elector) requestPeer(ctx context.Context, to string, req peerRequest, t
 	if err != nil {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, max(timeout, e.timeouts.least))
 	defer cancel()
 	response, err := e.cfg.Members.Request(ctx, to, e.topic(), payload)
@@ -93,6 +95,7 @@ func (e *Elector) nominate(ctx context.Context, to string, term uint64) {
 func (e *Elector) confirmDeath(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var requests sync.WaitGroup
 	var yes atomic.Bool
 	for _, to := range e.cfg.Members.Alive() {
@@ -121,6 +124,7 @@ func (e *Elector) Resign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	to := ""
 	for _, id := range e.successors() {
 		if e.askWilling(ctx, id) {
@@ -128,6 +132,7 @@ func (e *Elector) Resign(ctx context.Context) error {
 			break
 		}
 	}
+
 	e.post(core.ResignRequest{To: to})
 	return e.waitUntil(ctx, func() (bool, error) { return e.unreleasedTerm != term, nil })
 }
@@ -143,12 +148,14 @@ func (e *Elector) TransferTo(ctx context.Context, id string) error {
 	if id == e.cfg.Members.ID() {
 		return nil
 	}
+
 	if !slices.Contains(e.successors(), id) {
 		return fmt.Errorf("election: transfer to %q: it is not an eligible member that is alive", id)
 	}
 	if !e.askWilling(ctx, id) {
 		return fmt.Errorf("election: transfer to %q: it is not ready to lead", id)
 	}
+
 	e.post(core.ResignRequest{To: id})
 	return e.waitUntil(ctx, func() (bool, error) {
 		if e.unreleasedTerm == term || e.state.LeaderID == "" || e.state.Term == term {
@@ -161,15 +168,16 @@ func (e *Elector) TransferTo(ctx context.Context, id string) error {
 	})
 }
 
+// heldTerm returns the term in which this process leads, or the error for a caller that needs one.
 func (e *Elector) heldTerm() (uint64, error) {
 	if e.life.Closed() {
 		return 0, ErrClosed
 	}
-	t := e.validLease()
-	if t == nil {
+	held := e.validLease()
+	if held == nil {
 		return 0, ErrNotLeader
 	}
-	return t.term, nil
+	return held.term, nil
 }
 
 // successors returns the other members that could lead, in ascending order of ID.
@@ -194,12 +202,14 @@ func (e *Elector) waitUntil(ctx context.Context, fn func() (bool, error)) error 
 		changed := e.changed
 		done := e.done
 		e.mu.Unlock()
+
 		switch {
 		case ok:
 			return err
 		case done:
 			return ErrClosed
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -21,6 +21,7 @@ func (h *history) add(s State) {
 	if n > 0 && (*h)[n-1].State == s {
 		return
 	}
+
 	at := time.Now().Round(0)
 	if n > 0 && !at.After((*h)[n-1].at) { // the time is a key, so it must be unique
 		at = (*h)[n-1].at.Add(time.Nanosecond)

@@ -46,6 +46,7 @@ func (h history) page(self string, r inspect.Request) (page inspect.Page) {
 		} else if len(h) == maxHistory {
 			break // the state before it may have been dropped
 		}
+
 		row := changeRow{At: now.at, Term: now.Term, Reason: r.Redact(now.Reason)}
 		held := before.LeaderID == self
 		holds := now.LeaderID == self
@@ -63,6 +64,7 @@ func (h history) page(self string, r inspect.Request) (page inspect.Page) {
 		default:
 			continue
 		}
+
 		if key := inspect.Descending(now.at.UnixNano()); key > string(r.After) && !page.Add(r.Limit, key, row) {
 			break
 		}
@@ -86,6 +88,7 @@ func heldMutexes(ctx context.Context, db DB, d dialect.Dialect, r inspect.Reques
 	if err != nil && lease.NoTable(err) {
 		return page, nil
 	}
+
 	for _, m := range held {
 		// A term is the database's clock at the acquisition, unless the clock was set back.
 		page.Add(r.Limit, m.Name, mutexRow{m.Name, r.Redact(m.Owner), time.UnixMilli(int64(m.Term)), m.TTL.Seconds()})

@@ -26,14 +26,16 @@ func (e *Elector) LeadFenced(ctx context.Context, fn func(ctx context.Context, t
 	return e.lead(ctx, fn, false)
 }
 
+// lead implements Lead and LeadFenced. It calls fn again whenever a work period has ended under it.
 func (e *Elector) lead(ctx context.Context, fn func(ctx context.Context, term uint64) error, unfenced bool) error {
 	defer e.life.WarnIfNotRun(e.cfg.Logger, "elector")()
 	for {
-		s, leave, err := e.enterSpan(ctx, unfenced, unfenced)
+		period, leave, err := e.enterPeriod(ctx, unfenced, unfenced)
 		if err != nil {
 			return err
 		}
-		err, ended := e.runInSpan(ctx, s, unfenced, leave, fn)
+
+		err, ended := e.runInPeriod(ctx, period, unfenced, leave, fn)
 		switch {
 		case !ended:
 			return err
@@ -43,21 +45,23 @@ func (e *Elector) lead(ctx context.Context, fn func(ctx context.Context, term ui
 	}
 }
 
-// runInSpan calls fn with a context that ends with s, and then calls leave. ended reports whether s
-// had ended when fn returned.
-func (e *Elector) runInSpan(ctx context.Context, s *span, unfenced bool, leave func(), fn func(ctx context.Context, term uint64) error) (err error, ended bool) {
+// runInPeriod calls fn with a context that ends with period, and then calls leave. ended reports
+// whether period had ended when fn returned.
+func (e *Elector) runInPeriod(ctx context.Context, period *workPeriod, unfenced bool, leave func(), fn func(ctx context.Context, term uint64) error) (err error, ended bool) {
 	defer leave()
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(s.ctx, func() { cancel(context.Cause(s.ctx)) })()
+	defer context.AfterFunc(period.ctx, func() { cancel(context.Cause(period.ctx)) })()
+
 	watched := leadContext{ctx, func() {
-		if t := e.validLease(); t == nil || t.term != s.term || (unfenced && !t.unfenced) {
-			s.cancel(ErrNotLeader)
-			cancel(context.Cause(s.ctx))
+		if held := e.validLease(); held == nil || held.term != period.term || (unfenced && !held.unfenced) {
+			period.cancel(ErrNotLeader)
+			cancel(context.Cause(period.ctx))
 		}
 	}}
-	err = fn(watched, s.term)
-	return err, s.ctx.Err() != nil
+	err = fn(watched, period.term)
+	return err, period.ctx.Err() != nil
 }
 
 // leadContext is a context that checks the lease's validity whenever it is consulted. A process
@@ -79,15 +83,16 @@ func (c leadContext) Err() error {
 	return c.Context.Err()
 }
 
-// expire ends the spans when the lease's validity has ended. It runs on a timer, so it does not
-// depend on the protocol loop.
+// expire ends the work periods when the lease's validity has ended. It runs on a timer, so it does
+// not depend on the protocol loop.
 func (e *Elector) expire() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.done || e.fenced == nil || e.validLease() != nil {
 		return
 	}
-	e.endSpansLocked(ErrNotLeader)
+
+	e.endPeriodsLocked(ErrNotLeader)
 	e.stats.TermsLost++
 	if s := e.state; s.Leading {
 		e.setStateLocked(s.lapsed())
@@ -96,44 +101,47 @@ func (e *Elector) expire() {
 	e.wake()
 }
 
-// spanActive reports whether work may start in s, which may be nil. It checks the clock, because
-// after a stall the loop and the expiry timer may not have ended the span yet.
-func (e *Elector) spanActive(s *span) bool {
-	t := e.validLease()
-	return s != nil && s.ctx.Err() == nil && t != nil && t.term == s.term
+// periodActive reports whether work may start in period, which may be nil. It checks the clock,
+// because after a stall the loop and the expiry timer may not have ended the period yet.
+func (e *Elector) periodActive(period *workPeriod) bool {
+	held := e.validLease()
+	return period != nil && period.ctx.Err() == nil && held != nil && held.term == period.term
 }
 
-// enterSpan waits for a fenced or an unfenced span, and with prepared also for the functions of
-// BeforeLead. The caller must call leave when its work has returned. Until then, unfenced work is
-// counted in running, which delays a clean release of the lease.
-func (e *Elector) enterSpan(ctx context.Context, unfenced, prepared bool) (s *span, leave func(), err error) {
+// enterPeriod waits for a fenced or an unfenced work period, and with prepared also for the
+// functions of BeforeLead. The caller must call leave when its work has returned. Until then,
+// unfenced work is counted in running, which delays a clean release of the lease.
+func (e *Elector) enterPeriod(ctx context.Context, unfenced, prepared bool) (period *workPeriod, leave func(), err error) {
 	for {
 		e.mu.Lock()
-		s = e.fenced
+		period = e.fenced
 		if unfenced {
-			s = e.unfenced
+			period = e.unfenced
 		}
-		if s != nil && !e.spanActive(s) {
-			s.cancel(ErrNotLeader) // the loop replaces or removes it, and broadcasts
-			s = nil
+		if period != nil && !e.periodActive(period) {
+			period.cancel(ErrNotLeader) // the loop replaces or removes it, and broadcasts
+			period = nil
 		}
-		if prepared && !e.preparedLocked(s) {
-			s = nil
+		if prepared && !e.preparedLocked(period) {
+			period = nil
 		}
+
 		changed := e.changed
 		done := e.done
-		if s != nil && unfenced {
+		if period != nil && unfenced {
 			e.running++
 		}
 		e.mu.Unlock()
+
 		switch {
-		case s != nil && unfenced:
-			return s, e.leaveUnfenced, nil
-		case s != nil:
-			return s, func() {}, nil
+		case period != nil && unfenced:
+			return period, e.leaveUnfenced, nil
+		case period != nil:
+			return period, func() {}, nil
 		case done || e.life.Closed():
 			return nil, nil, ErrClosed
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

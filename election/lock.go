@@ -61,6 +61,7 @@ func (l *Lock) watch() {
 	for l.valid() {
 		_ = backoff.Sleep(l.ctx, l.remaining())
 	}
+
 	if s := l.grant.Store; s.Dialect == dialect.SQLite && l.remaining() <= 0 {
 		slog.Warn("election: a mutex was lost; on SQLite, a write transaction delays its renewals",
 			"lease", s.Name, "remedy", "set MutexOptions.TTL well above the longest transaction")
@@ -107,6 +108,7 @@ func (l *Lock) Fence(ctx context.Context, tx Tx) error {
 	if err := checkTx(tx); err != nil {
 		return err
 	}
+
 	g := l.grant
 	var err error
 	ok := l.valid()
@@ -116,6 +118,7 @@ func (l *Lock) Fence(ctx context.Context, tx Tx) error {
 	if ok {
 		return nil
 	}
+
 	rollback(tx)
 	if err == nil || g.Store.Superseded(ctx, err, g.Term) {
 		return ErrDeposed
@@ -129,6 +132,7 @@ func (l *Lock) Fence(ctx context.Context, tx Tx) error {
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.unlock.Do(func() {
 		defer l.grant.Close()
+
 		held := l.valid()
 		l.cancel(context.Canceled)
 		l.watcher.Wait()
@@ -136,6 +140,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 			l.result = context.Cause(l.ctx)
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.grant.Store.Timeout(defaultTTL))
 		defer cancel()
 		if err := l.grant.Release(ctx); err != nil {

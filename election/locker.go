@@ -33,12 +33,15 @@ func (k *locker) setGoal(goal core.LockGoal) {
 	if e.store == nil || !k.enabled {
 		return
 	}
+
 	gen := connbudget.Generation(e.cfg.DB)
 	if goal == k.goal && gen == k.gen {
 		return
 	}
+
 	// Only the pool has changed. The old session must stay open until the row has stopped naming
-	// it, or the followers would take its end for a crash.
+	// it, or the followers would take its end for a crash. The loop calls setGoal after each event,
+	// so the call after the next renewal gets past this.
 	if goal == k.goal && goal.Hold != 0 && k.cancel != nil {
 		if !k.retiring {
 			k.retiring = true
@@ -49,22 +52,27 @@ func (k *locker) setGoal(goal core.LockGoal) {
 			return
 		}
 	}
+
 	k.retiring = false
 	if k.cancel != nil {
 		k.cancel()
 	}
+
+	// The new pool may reach the database without a pooler.
 	if gen != k.gen {
 		k.pooler.Store(false)
 		e.mu.Lock()
 		e.stats.Pooler = false
 		e.mu.Unlock()
 	}
+
 	k.goal = goal
 	k.gen = gen
 	k.cancel = nil
 	if goal == (core.LockGoal{}) || k.pooler.Load() {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(connbudget.Housekeeping(k.l.ctx))
 	previous := k.done
 	done := make(chan struct{})
@@ -112,6 +120,7 @@ func (k *locker) pursue(ctx context.Context, goal core.LockGoal) {
 				taken = true
 				e.post(core.LockTaken{Term: goal.Hold, Session: session})
 			}, e.wake)
+
 			if ctx.Err() != nil {
 				return
 			}
@@ -128,6 +137,7 @@ func (k *locker) pursue(ctx context.Context, goal core.LockGoal) {
 		} else if ctx.Err() != nil || k.handleError(err) {
 			return
 		}
+
 		_ = backoff.Sleep(ctx, e.cfg.TTL/6)
 	}
 }
@@ -142,6 +152,7 @@ func (k *locker) handleError(err error) bool {
 		}
 		return false
 	}
+
 	if !k.pooler.Swap(true) {
 		e.cfg.Logger.Info("failover waits for the lease to expire", "election", e.cfg.Name, "reason", err)
 		e.mu.Lock()

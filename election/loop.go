@@ -47,11 +47,11 @@ type loop struct {
 	wg          sync.WaitGroup
 	nominations sync.WaitGroup // Run waits for these before it cancels ctx
 	lock        *locker
-	duty        duty.Duty // watching the leader closely
+	duty        duty.Duty // watching the leader closely; see core.View.Spare
 	// migrated and advised belong to the goroutine of the statement that is in flight.
 	migrated       bool
 	advised        bool
-	tagged         bool
+	tagged         bool   // this node's tag shows Config.NonCandidate
 	claim          uint64 // the advisory term to announce, or 0
 	claimPublished bool   // this node's tag shows claim
 	stopping       bool
@@ -66,6 +66,7 @@ func newLoop(e *Elector) *loop {
 	if e.cfg.EarlyLead != Proven { // with Proven, any successor needs its own evidence
 		l.duty = duty.Of(e.cfg.Members, e.cfg.DB, e.topic())
 	}
+
 	cfg := e.coreConfig(nonce())
 	if e.store != nil {
 		l.m = core.NewLease(cfg)
@@ -83,6 +84,9 @@ func (l *loop) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	l.ctx = ctx
 	l.lock = &locker{l: l}
+
+	// The deferred calls run in reverse order. The nominations finish before run cancels ctx, and
+	// all goroutines return before their connections are closed.
 	if e.store != nil {
 		defer l.reserve()()
 		defer e.store.Close()
@@ -101,6 +105,7 @@ func (l *loop) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	defer close(e.quit)
+
 	stopping := e.life.Stopping()
 	var deadline <-chan time.Time
 	for {
@@ -125,10 +130,12 @@ func (l *loop) run(ctx context.Context) {
 		case <-timer.C:
 			l.handle(core.Tick{})
 		}
+
 		if l.stopping && l.status.HeldTerm == 0 && !l.status.SteppingDown && !l.m.Busy() {
 			l.withdrawClaim()
 			return
 		}
+
 		now := e.clock.now()
 		timer.Reset(max(l.m.Next(now), time.Millisecond))
 	}
@@ -146,9 +153,11 @@ func (l *loop) handle(ev core.Event) {
 	if l.m.Holder() != holder {
 		l.step(core.ViewUpdate{View: l.view()})
 	}
+
 	now := l.e.clock.now()
 	l.status = l.m.Status(now)
 	l.publish(now, l.status)
+
 	if l.status.SteppingDown {
 		l.e.mu.Lock()
 		n := l.e.running
@@ -158,6 +167,7 @@ func (l *loop) handle(ev core.Event) {
 		l.status = l.m.Status(now)
 		l.publish(now, l.status)
 	}
+
 	l.shareEarlyLead()
 	l.lock.setGoal(l.status.Lock)
 	l.duty.Offer(l.status.HeldTerm != 0 || l.e.willing.Load())
@@ -186,6 +196,7 @@ func (l *loop) publishCandidacy() {
 	if l.tagged {
 		return
 	}
+
 	m := l.e.cfg.Members
 	value := ""
 	if l.e.cfg.NonCandidate {
@@ -194,6 +205,7 @@ func (l *loop) publishCandidacy() {
 		l.tagged = true
 		return
 	}
+
 	if err := m.SetTag(tagCandidate, value); err != nil {
 		l.warn("cannot set the candidate tag", err)
 		return
@@ -201,7 +213,9 @@ func (l *loop) publishCandidacy() {
 	l.tagged = true
 }
 
-// view translates the cluster's membership into the machine's view.
+// view translates the cluster's membership into the machine's view. Paused and draining members are
+// eligible only as a last resort, in that order. A draining leader also stays eligible while the
+// requests of its proxies finish.
 func (l *loop) view() core.View {
 	m := l.e.cfg.Members
 	v := core.View{Me: m.ID(), Impaired: connbudget.StandingOf(l.e.cfg.DB) == connbudget.Refused}
@@ -209,7 +223,7 @@ func (l *loop) view() core.View {
 	eligible := false
 	for i, id := range m.Alive() {
 		fate := m.Fate(id)
-		x := core.Member{ID: id, Suspect: fate == "suspect" && id != v.Me}
+		member := core.Member{ID: id, Suspect: fate == "suspect" && id != v.Me}
 		switch {
 		case m.Tag(id, tagCandidate) == "no" || (id == v.Me && (l.stopping || yields(m))):
 		case fate == "draining" || (id == v.Me && l.e.draining.Load()):
@@ -217,25 +231,29 @@ func (l *loop) view() core.View {
 		case m.Tag(id, tagPaused) != "" && !l.outlastsPause(id):
 			paused = append(paused, i)
 		default:
-			x.Eligible = true
-			eligible = eligible || !x.Suspect
+			member.Eligible = true
+			eligible = eligible || !member.Suspect
 		}
+
 		if l.advisory != nil {
-			x.Claim, _ = strconv.ParseUint(m.Tag(id, l.e.tagTerm()), 10, 64)
+			member.Claim, _ = strconv.ParseUint(m.Tag(id, l.e.tagTerm()), 10, 64)
 		}
-		v.Members = append(v.Members, x)
+		v.Members = append(v.Members, member)
 	}
+
 	if !eligible && l.advisory == nil {
 		// An overload can pause all members. One must still lead, and the lease decides which.
 		for _, i := range paused {
 			v.Members[i].Eligible = true
 		}
 	}
+
 	for _, i := range draining {
 		// Draining members still accept requests, which may need a leader or still run on it.
-		x := &v.Members[i]
-		x.Eligible = (!eligible && len(paused) == 0) || (x.ID == v.Me && l.e.holdForRequests())
+		member := &v.Members[i]
+		member.Eligible = (!eligible && len(paused) == 0) || (member.ID == v.Me && l.e.holdForRequests())
 	}
+
 	if id := core.HolderID(l.m.Holder()); id != "" && id != v.Me {
 		if fate := m.Fate(id); fate == "dead" || fate == "left" {
 			v.GoneHolder = id
@@ -244,6 +262,7 @@ func (l *loop) view() core.View {
 			v.HolderHealthy = fate == "alive"
 		}
 	}
+
 	if lm, ok := l.m.(*core.Lease); ok {
 		if id := lm.Predecessor(); id != "" && m.Fate(id) == "dead" {
 			v.DeadPredecessor = id
@@ -253,8 +272,9 @@ func (l *loop) view() core.View {
 }
 
 // outlastsPause reports whether member id is this process, and keeps its lease although the cluster
-// has found it paused. The cluster's threshold knows neither of a long TTL nor of a peak, in which a
-// handover would only restart the leader's work on another busy node.
+// has found it paused. The cluster's threshold for a pause is fixed, so it allows neither for a
+// long TTL nor for a peak of load, in which a handover would only restart the leader's work on
+// another busy node.
 func (l *loop) outlastsPause(id string) bool {
 	holdsLease := id == l.e.cfg.Members.ID() && l.advisory == nil && l.status.HeldTerm != 0
 	if !holdsLease {
@@ -362,6 +382,7 @@ func (l *loop) poll(ctx context.Context) core.Event {
 			e.cfg.Logger.Warn("election database settings can delay failover", "election", e.cfg.Name, "advice", advice)
 		}
 	}
+
 	row, err := e.store.Poll(ctx)
 	if err != nil {
 		l.migrated = !lease.NoTable(err) // the database may have been replaced
@@ -376,6 +397,7 @@ func (l *loop) publishClaim() {
 	if l.claimPublished {
 		return
 	}
+
 	value := ""
 	if l.claim != 0 {
 		value = strconv.FormatUint(l.claim, 10)
@@ -399,34 +421,38 @@ func (l *loop) withdrawClaim() {
 // leadership before it changes the state, so no caller sees another leader while they are live.
 func (l *loop) publish(now core.Now, s core.Status) {
 	e := l.e
-	t := (*heldLease)(nil)
+	held := (*heldLease)(nil)
 	if s.HeldTerm != 0 {
-		t = &heldLease{term: s.HeldTerm, holder: s.Holder, validFrom: s.ValidFrom, advisory: l.advisory != nil, unfenced: s.Unfenced}
+		held = &heldLease{term: s.HeldTerm, holder: s.Holder, validFrom: s.ValidFrom, advisory: l.advisory != nil, unfenced: s.Unfenced}
 	}
+
 	e.willing.Store(l.m.Willing(now) && !l.stopping)
 	state := State{LeaderID: s.LeaderID, Term: s.Term, Known: s.Known, Leading: s.HeldTerm != 0 && s.Unfenced, Reason: s.Reason}
-	holding := s.HeldTerm
+	unreleased := s.HeldTerm
 	if s.SteppingDown {
-		holding = s.Term
+		unreleased = s.Term
 	}
+
 	e.mu.Lock()
-	e.held.Store(t) // under the lock, so that a caller who sees IsLeader also sees the new state
+	e.held.Store(held) // under the lock, so that a caller who sees IsLeader also sees the new state
 	before := e.state
-	changed := l.updateSpansLocked(s)
+	changed := l.updatePeriodsLocked(s)
 	e.setStateLocked(state)
-	if e.state != before || holding != e.unreleasedTerm {
+	if e.state != before || unreleased != e.unreleasedTerm {
 		changed = true
 	}
-	e.unreleasedTerm = holding
+	e.unreleasedTerm = unreleased
+
 	e.fault = l.m.Fault()
 	e.unconfirmed = l.m.HolderUnconfirmed()
-	if t != nil && !t.advisory {
-		e.scheduleExpiryLocked(e.timeouts.validity() - now.ElapsedAsHolder(t.validFrom))
+	if held != nil && !held.advisory {
+		e.scheduleExpiryLocked(e.timeouts.validity() - now.ElapsedAsHolder(held.validFrom))
 	}
 	if changed {
 		e.broadcastLocked()
 	}
 	e.mu.Unlock()
+
 	l.logChanges(before, state)
 	if a := (announcement{s.HeldTerm, s.RowNamesLock}); a != l.announced && l.advisory == nil {
 		l.announced = a
@@ -454,9 +480,9 @@ func (l *loop) announceLeadership() {
 	}
 }
 
-// updateSpansLocked ends and begins the Elector's spans to match s, and reports whether any
-// changed.
-func (l *loop) updateSpansLocked(s core.Status) (changed bool) {
+// updatePeriodsLocked ends and begins the Elector's work periods to match s, and reports whether
+// any changed.
+func (l *loop) updatePeriodsLocked(s core.Status) (changed bool) {
 	e := l.e
 	if u := e.unfenced; u != nil && (!s.Unfenced || s.HeldTerm != u.term) {
 		u.cancel(ErrNotLeader)
@@ -469,21 +495,23 @@ func (l *loop) updateSpansLocked(s core.Status) (changed bool) {
 		changed = true
 		e.stats.TermsLost++
 	}
-	for _, x := range []**span{&e.fenced, &e.unfenced} {
-		// A span is cancelled if its lease looks expired just before a timely renewal is published.
-		// The term continues then, in a new span.
-		if *x != nil && (*x).ctx.Err() != nil && e.validLease() != nil {
-			*x = newSpan(s.HeldTerm)
+
+	for _, period := range []**workPeriod{&e.fenced, &e.unfenced} {
+		// A period is cancelled if its lease looks expired just before a timely renewal is
+		// published. The term continues then, in a new period.
+		if *period != nil && (*period).ctx.Err() != nil && e.validLease() != nil {
+			*period = newWorkPeriod(s.HeldTerm)
 			changed = true
 		}
 	}
+
 	if s.HeldTerm != 0 && e.fenced == nil && e.validLease() != nil {
-		e.fenced = newSpan(s.HeldTerm)
+		e.fenced = newWorkPeriod(s.HeldTerm)
 		changed = true
 		e.stats.TermsWon++
 	}
 	if s.HeldTerm != 0 && s.Unfenced && e.unfenced == nil && e.fenced != nil {
-		e.unfenced = newSpan(s.HeldTerm)
+		e.unfenced = newWorkPeriod(s.HeldTerm)
 		changed = true
 	}
 	return changed
@@ -494,6 +522,7 @@ func (l *loop) logChanges(before, now State) {
 	if before.LeaderID != now.LeaderID || before.Term != now.Term || before.Leading != now.Leading {
 		log.Info("leadership changed", name, "leader", now.LeaderID, "term", now.Term, "leading", now.Leading, "reason", now.Reason)
 	}
+
 	if f := l.m.Fault(); f != l.loggedFault {
 		l.loggedFault = f
 		if f != "" {

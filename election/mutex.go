@@ -24,7 +24,8 @@ import (
 //
 // A Mutex is cheap to create, and the rows of unused names are deleted. The held mutexes of one
 // pool are renewed together, so a process can hold 10,000 of them. For the connections that mutexes
-// use, see https://github.com/nines-go/nines/blob/main/docs/election.md#connections.
+// use, see
+// https://github.com/nines-go/nines/blob/main/docs/reference/connections.md#the-librarys-share.
 type Mutex struct {
 	db   DB
 	pool any
@@ -76,6 +77,7 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	bad := func(field string, value any, remedy string) {
 		errs = append(errs, fmt.Errorf("election: NewMutex: %s is %v: %s", field, value, remedy))
 	}
+
 	m := &Mutex{db: db, name: name, degraded: new(atomic.Pointer[finding])}
 	if opts != nil {
 		m.opts = *opts
@@ -86,15 +88,18 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 		m.d = driverOf(db, bad)
 		m.pool = connbudget.Key(connbudget.BackgroundOf(db))
 	}
+
 	if name == "" {
 		bad("name", `""`, "give the mutex a name")
 	} else if err := validName(name); err != nil {
 		bad("name", fmt.Sprintf("%q", name), err.Error())
 	}
+
 	m.opts.TTL = cmp.Or(m.opts.TTL, defaultTTL)
 	if m.opts.TTL < minTTL || m.opts.TTL > maxTTL {
 		bad("TTL", m.opts.TTL, fmt.Sprintf("use %v to %v, or 0 for %v", minTTL, maxTTL, defaultTTL))
 	}
+
 	if m.opts.Owner == "" {
 		host, _ := os.Hostname()
 		m.opts.Owner = fmt.Sprintf("%s:%d", host[:min(len(host), 64)], os.Getpid())
@@ -102,6 +107,7 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	if n := len(url.PathEscape(m.opts.Owner)); n > maxOwner {
 		bad("Owner", fmt.Sprintf("%d bytes when percent-encoded", n), fmt.Sprint("use at most ", maxOwner))
 	}
+
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
@@ -156,6 +162,7 @@ func (m *Mutex) contender(c clock) *lease.Contender {
 	return contender
 }
 
+// lock implements Lock and TryLock. It returns no lock whose lease has already lapsed.
 func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 	clock := clock{start: time.Now()}
 	for {
@@ -164,10 +171,12 @@ func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 			return nil, fmt.Errorf("election: lock %q: %w", m.name, err)
 		}
 		m.degraded.Store(m.warning(g))
+
 		l := newLock(g, clock)
 		if l.remaining() > 0 {
 			return l, nil
 		}
+
 		slog.Warn("election: taking a mutex took longer than its TTL; trying again",
 			"mutex", m.name, "ttl", m.opts.TTL)
 		_ = l.Unlock(ctx)
@@ -182,6 +191,7 @@ func (m *Mutex) warning(g *lease.Grant) *finding {
 		err = fmt.Errorf("delete unused mutexes: %w", g.SweepErr)
 		remedy = "grant DELETE on nines_lease_beats and nines_lease_terms"
 	}
+
 	if err == nil {
 		return nil
 	}
@@ -197,6 +207,7 @@ func (m *Mutex) noteAttempt(err error) {
 		}
 		return
 	}
+
 	const remedy = "check that the master database is reachable and lets this user write to the lease tables"
 	err = fmt.Errorf("election: mutex %q: database: %w", m.name, err)
 	m.degraded.Store(&finding{health.Failure(err, remedy), time.Now().Add(failureTTL)})
@@ -239,6 +250,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		if g != nil {
 			return g, nil
 		}
+
 		if err != nil && lease.NoTable(err) {
 			migrations++
 			if migrations > 3 { // one failure may be the start of an outage
@@ -248,6 +260,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			}
 			err = applyMigrations(ctx, m.db)
 		}
+
 		dbErr := err
 		if _, held := errors.AsType[*lease.HeldError](err); held {
 			dbErr = nil
@@ -256,6 +269,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			last = err
 			m.noteAttempt(dbErr)
 		}
+
 		slow := m.d.Busy(err) || errors.Is(err, context.DeadlineExceeded)
 		switch {
 		case err != nil && dbErr == nil && !wait:
@@ -267,6 +281,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			slog.Warn("election: a mutex waits for the database", "mutex", m.name, "error", err)
 			nextLog = time.Now().Add(waitLogInterval)
 		}
+
 		delay := backoff.Delay(try, 4*time.Millisecond, 300*time.Millisecond)
 		if err := backoff.Sleep(ctx, delay); err != nil {
 			c.GiveUp()

@@ -24,46 +24,49 @@ func (e *Elector) BeforeLead(fn func(ctx context.Context, term uint64) error) {
 	e.mu.Lock()
 	e.preparations++
 	e.mu.Unlock()
-	go e.prepareSpans(fn)
+	go e.preparePeriods(fn)
 }
 
-// prepareSpans calls fn at the start of each unfenced span until the Elector stops.
-func (e *Elector) prepareSpans(fn func(ctx context.Context, term uint64) error) {
+// preparePeriods calls fn at the start of each unfenced work period until the Elector stops.
+func (e *Elector) preparePeriods(fn func(ctx context.Context, term uint64) error) {
 	ctx := context.Background()
 	for {
-		s, leave, err := e.enterSpan(ctx, true, false)
+		period, leave, err := e.enterPeriod(ctx, true, false)
 		if err != nil {
 			return
 		}
-		err, ended := e.runInSpan(ctx, s, true, leave, func(ctx context.Context, _ uint64) error {
-			return e.prepare(ctx, s, fn)
+
+		err, ended := e.runInPeriod(ctx, period, true, leave, func(ctx context.Context, _ uint64) error {
+			return e.prepare(ctx, period, fn)
 		})
 		switch {
 		case ended:
 		case err != nil:
-			_ = e.Resign(s.ctx) // it fails only if the leadership is ending anyway
+			_ = e.Resign(period.ctx) // it fails only if the leadership is ending anyway
 		default:
 			e.mu.Lock()
-			s.prepared++
+			period.prepared++
 			e.broadcastLocked()
 			e.mu.Unlock()
-			<-s.ctx.Done()
+			<-period.ctx.Done()
 		}
 	}
 }
 
 // prepare calls fn until it succeeds, ctx ends or a TTL has passed.
-func (e *Elector) prepare(ctx context.Context, s *span, fn func(context.Context, uint64) error) error {
+func (e *Elector) prepare(ctx context.Context, period *workPeriod, fn func(context.Context, uint64) error) error {
 	deadline := time.Now().Add(e.cfg.TTL)
 	for try := 0; ; try++ {
-		err := fn(ctx, s.term)
+		err := fn(ctx, period.term)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		e.cfg.Logger.Error("cannot prepare to lead", "election", e.cfg.Name, "term", s.term, "error", err)
+
+		e.cfg.Logger.Error("cannot prepare to lead", "election", e.cfg.Name, "term", period.term, "error", err)
 		e.mu.Lock()
-		s.prepareErr = err
+		period.prepareErr = err
 		e.mu.Unlock()
+
 		if time.Now().After(deadline) || backoff.Sleep(ctx, backoff.Delay(try, 100*time.Millisecond, time.Second)) != nil {
 			return err
 		}
@@ -74,13 +77,16 @@ func (e *Elector) prepare(ctx context.Context, s *span, fn func(context.Context,
 func (e *Elector) preparing() (yes bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	s := e.unfenced
-	yes = e.preparations > 0 && !e.preparedLocked(s)
-	if yes && s != nil {
-		err = s.prepareErr
+	period := e.unfenced
+	yes = e.preparations > 0 && !e.preparedLocked(period)
+	if yes && period != nil {
+		err = period.prepareErr
 	}
 	return yes, err
 }
 
-// preparedLocked reports whether every function of BeforeLead has succeeded in s, which may be nil.
-func (e *Elector) preparedLocked(s *span) bool { return s != nil && s.prepared >= e.preparations }
+// preparedLocked reports whether every function of BeforeLead has succeeded in period, which may be
+// nil.
+func (e *Elector) preparedLocked(period *workPeriod) bool {
+	return period != nil && period.prepared >= e.preparations
+}

@@ -73,9 +73,10 @@ const (
 // In a deploy, requests first get Config.DrainTimeout to finish.
 //
 // While no leader accepts a request, the request waits. After ProxyOptions.Timeout it gets status
-// 503, and has not run. A request that may have run is never sent again, whatever its method. If its
-// response is lost, it gets status 502, or is aborted if the response has begun. That also holds
-// under middleware that recovers from panics, within the limits in docs/stateful-servers.md.
+// 503, and has not run. A request that may have run is never sent again, whatever its method. If
+// its response is lost, it gets status 502, or is aborted if the response has begun. That also
+// holds under middleware that recovers from panics, within the limits in
+// docs/reference/stateful-servers.md.
 //
 // The options may be nil. Proxy panics if handler is nil, an option is invalid, or the Elector
 // already has a proxy of this name.
@@ -89,6 +90,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 	case o.Timeout < 0:
 		panic(fmt.Sprintf("election: ProxyOptions.Timeout is %v: use a positive duration, or 0", o.Timeout))
 	}
+
 	timeout := cmp.Or(o.Timeout, 2*e.timeouts.lease)
 	e.mu.Lock()
 	e.drain.total = max(cmp.Or(e.cfg.DrainTimeout, defaultDrainTimeout), 0)
@@ -102,6 +104,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 	if taken {
 		panic(fmt.Sprintf("election: a second Proxy named %q: give each its own ProxyOptions.Name", o.Name))
 	}
+
 	p := &Proxy{
 		elector: e,
 		handler: handler,
@@ -114,6 +117,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 		// An election's name has no spaces, so no other topic is the same.
 		streams: stream.New(e.cfg.Members, e.topic()+" proxy "+o.Name),
 	}
+
 	if m, ok := e.cfg.Members.(serving.ProxyAnnouncer); ok {
 		m.SetProxied(true) // package ha keeps the members without a proxy from leading
 	}
@@ -128,12 +132,14 @@ func (p *Proxy) run(stopped <-chan struct{}) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = server.Serve(listener) })
 	wg.Go(func() { p.streams.Run(ctx) })
+
 	<-stopped
 	_ = p.streams.Close()
 	// The last responses, in both directions, get a moment to pass.
 	for deadline := time.Now().Add(2 * linkhttp.CutoffDelay); p.streams.Len() > 0 && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	cancel()
 	wg.Wait()
 }
@@ -143,10 +149,12 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if p.serveAsLeader(w, r, linkhttp.Sender{}) {
 		return
 	}
+
 	r = p.client.Prepare(w, r)
 	if r == nil {
 		return
 	}
+
 	if err := p.deliver(w, r); err != nil {
 		if r.Context().Err() == nil {
 			p.rejected.Add(1)
@@ -175,6 +183,7 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 		changed := e.changed
 		done := e.done
 		e.mu.Unlock()
+
 		err := ErrNoLeader
 		switch {
 		case done:
@@ -189,12 +198,14 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 				return err
 			}
 		}
+
 		if try == 0 {
 			p.waited.Add(1)
 		}
 		if !time.Now().Before(deadline) {
 			return err
 		}
+
 		// A new leader does not announce when its predecessor's lease has expired, so this polls.
 		timer := time.NewTimer(min(time.Until(deadline), backoff.Delay(try, 5*time.Millisecond, 100*time.Millisecond)))
 		p.waiting.Add(1)
@@ -223,6 +234,7 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 			return nil
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, min(max(probeTimeout, e.timeouts.least), time.Until(deadline)))
 	defer cancel()
 	err := p.streams.Probe(ctx, leader)
@@ -230,6 +242,7 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 		p.probed.Store(&leader)
 		return nil
 	}
+
 	// Every release responds to this request, so a response shows that the link was not at fault.
 	if _, linkErr := e.cfg.Members.Request(ctx, leader, e.topic(), []byte(`{"op":"ask"}`)); linkErr == nil && ctx.Err() == nil {
 		if err = p.streams.Probe(ctx, leader); err == nil {

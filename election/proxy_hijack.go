@@ -15,9 +15,10 @@ func (w *leaderResponse) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	w.release()
 	interrupted := &w.proxy.interrupted
-	stop := context.AfterFunc(w.span.ctx, func() {
+	stop := context.AfterFunc(w.period.ctx, func() {
 		interrupted.Add(1)
 		_ = conn.Close()
 	})

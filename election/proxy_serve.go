@@ -28,11 +28,12 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from linkh
 	if lease == nil {
 		return false
 	}
+
 	e.mu.Lock()
-	s := e.unfenced
+	period := e.unfenced
 	var counter *int
-	if e.spanActive(s) && e.preparedLocked(s) && s.term >= from.Term {
-		counter = s.drain.admit()
+	if e.periodActive(period) && e.preparedLocked(period) && period.term >= from.Term {
+		counter = period.drain.admit()
 	}
 	if counter == nil {
 		e.mu.Unlock()
@@ -43,28 +44,33 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from linkh
 	p.served.Add(1)
 
 	ctx, cancel := context.WithCancelCause(r.Context())
-	res := &leaderResponse{ResponseWriter: w, proxy: p, span: s, request: r.WithContext(ctx), from: from, counter: counter}
+	res := &leaderResponse{ResponseWriter: w, proxy: p, period: period, request: r.WithContext(ctx), from: from, counter: counter}
 	defer res.uncount(1)
 	defer cancel(nil)
 	defer res.release()
+
 	var kind inflight.Kind
 	res.classifier, kind = inflight.Classify(r)
 	if kind != inflight.Ordinary {
 		res.uncount(0)
 	}
-	defer context.AfterFunc(s.ctx, func() {
+
+	// When the period ends, the request is interrupted, at once or after a grace in a handover.
+	defer context.AfterFunc(period.ctx, func() {
 		if backoff.Sleep(ctx, p.handoverGrace(lease)) == nil {
 			res.interrupt(cancel)
 		}
 	})()
+
 	defer linkhttp.RemoveForm(res.request, r)
 	p.handler.ServeHTTP(res, res.request)
 	res.finish()
 	return true
 }
 
-// uncount stops a drain from waiting for the request, and subtracts from Elector.running. The
-// election's loop needs these counts only in a drain and after the span.
+// uncount stops a drain from waiting for the request, and subtracts running from Elector.running.
+// The election's loop needs these counts only in a drain and after the work period, so it is woken
+// only then.
 func (w *leaderResponse) uncount(running int) {
 	e := w.proxy.elector
 	e.mu.Lock()
@@ -74,7 +80,8 @@ func (w *leaderResponse) uncount(running int) {
 		*w.counter--
 		w.counter = nil
 	}
-	if w.span.ctx.Err() != nil || !w.span.drain.deadline.IsZero() {
+
+	if w.period.ctx.Err() != nil || !w.period.drain.deadline.IsZero() {
 		e.wake()
 	}
 }
@@ -90,9 +97,9 @@ func (w *leaderResponse) markStream() {
 	}
 }
 
-// handoverGrace returns how long a request that began under lease may continue now that its span
-// has ended. A leader that steps down keeps the lease for a third of the TTL while requests run, so
-// they can use half of that to finish, as long as the lease is valid.
+// handoverGrace returns how long a request that began under lease may continue now that its work
+// period has ended. A leader that steps down keeps the lease for a third of the TTL while requests
+// run, so they can use half of that to finish, as long as the lease is valid.
 func (p *Proxy) handoverGrace(lease *heldLease) time.Duration {
 	e := p.elector
 	e.mu.Lock()
@@ -109,11 +116,11 @@ func (p *Proxy) handoverGrace(lease *heldLease) time.Duration {
 type leaderResponse struct {
 	http.ResponseWriter
 	proxy      *Proxy
-	span       *span
+	period     *workPeriod
 	request    *http.Request
 	from       linkhttp.Sender
 	classifier inflight.Classifier
-	counter    *int // in span.drain, or nil after uncount; Elector.mu guards it
+	counter    *int // in period.drain, or nil after uncount; Elector.mu guards it
 	marked     atomic.Bool
 
 	mu            sync.Mutex
@@ -130,16 +137,18 @@ type leaderResponse struct {
 func (w *leaderResponse) interrupt(cancel context.CancelCauseFunc) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	cancel(context.Cause(w.span.ctx))
+	cancel(context.Cause(w.period.ctx))
 	if w.released {
 		return
 	}
+
 	w.proxy.interrupted.Add(1)
 	w.interrupted = true
 	w.truncated = w.started
 	time.AfterFunc(linkhttp.CutoffDelay, w.cutOff)
 }
 
+// cutOff makes further writes fail, and frees a handler that is blocked on its connection.
 func (w *leaderResponse) cutOff() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -152,6 +161,7 @@ func (w *leaderResponse) cutOff() {
 		_ = w.from.Conn.Close()
 		return
 	}
+
 	// The handler may be blocked by a client that neither reads nor writes.
 	control, past := http.NewResponseController(w.ResponseWriter), time.Unix(1, 0)
 	_ = control.SetReadDeadline(past)
@@ -170,6 +180,7 @@ func (w *leaderResponse) finish() {
 	hijacked := w.released
 	w.released = true
 	w.mu.Unlock()
+
 	switch {
 	case hijacked:
 	case w.truncated:
@@ -201,6 +212,7 @@ func (w *leaderResponse) begin(status int, flush bool) error {
 	}
 	endless := w.kind != inflight.Ordinary || (flush && w.onFlush != inflight.Ordinary)
 	w.mu.Unlock()
+
 	if endless {
 		w.markStream()
 	}

@@ -27,6 +27,7 @@ func (e *Elector) State() State {
 	return s
 }
 
+// lapsed returns the state of a leader whose lease has expired before the loop could publish that.
 func (s State) lapsed() State {
 	s.Leading = false
 	s.Known = false
@@ -47,6 +48,7 @@ func (e *Elector) Watch(ctx context.Context) iter.Seq[State] {
 			changed := e.changed
 			done := e.done
 			e.mu.Unlock()
+
 			if first || s != last {
 				last = s
 				first = false
@@ -55,6 +57,7 @@ func (e *Elector) Watch(ctx context.Context) iter.Seq[State] {
 				}
 				continue
 			}
+
 			if done {
 				return
 			}

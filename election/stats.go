@@ -52,10 +52,12 @@ func (e *Elector) Stats() Stats {
 	return st
 }
 
+// count adds an event to the statistics.
 func (l *loop) count(ev core.Event) {
 	e := l.e
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	st := &e.stats
 	fault := ""
 	switch ev := ev.(type) {
@@ -89,6 +91,7 @@ func (l *loop) count(ev core.Event) {
 	case core.SessionEnded:
 		st.Evidences++
 	}
+
 	if fault != "" {
 		st.Faults++
 	}
@@ -106,12 +109,14 @@ func (e *Elector) Check(context.Context) error {
 	if e.life.Closed() {
 		return ErrClosed
 	}
+
 	s := e.State()
 	e.mu.Lock()
 	fault := e.fault
 	unconfirmed := e.unconfirmed
 	e.mu.Unlock()
 	_, unprepared := e.preparing()
+
 	var (
 		err     error
 		remedy  string
@@ -141,6 +146,7 @@ func (e *Elector) Check(context.Context) error {
 	default:
 		return e.checkDegraded()
 	}
+
 	if warning {
 		return health.Warning(err, remedy)
 	}

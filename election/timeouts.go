@@ -17,8 +17,8 @@ func (t timeouts) validity() time.Duration { return t.lease - t.lease/6 }
 
 func init() {
 	// A stretched Elector still polls and renews at the pace of Config.TTL, but its lease does not
-	// expire and no candidate loses its turn. After a crash, only fenced work resumes. Stretch it
-	// before calling Proxy.
+	// expire and no candidate tries before those ahead of it. After a crash, only fenced work
+	// resumes. Stretch it before calling Proxy.
 	stretch.Register(func(e *Elector) {
 		e.timeouts = timeouts{lease: stretch.Timeout, least: stretch.Timeout}
 		if e.store != nil {

@@ -38,6 +38,7 @@ func metrics(t *prom.Table, s election.Stats) {
 	t.Gauge("callbacks", "Callbacks of Lead and HandleLeader that are running.", float64(s.Running))
 	t.Gauge("database_failing", "1 while the last statement on the database failed.", prom.Bool(s.Fault != ""))
 	t.Gauge("pooler", "1 when a transaction pooler was detected, so that failover waits for the lease to expire.", prom.Bool(s.Pooler))
+
 	t.Counter("terms_won_total", "Leaderships of this node that began.", float64(s.TermsWon))
 	t.Counter("terms_lost_total", "Leaderships of this node that ended, by handover or otherwise.", float64(s.TermsLost))
 	t.Counter("looks_total", "Reads of the lease.", float64(s.Looks))

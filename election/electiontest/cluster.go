@@ -144,6 +144,7 @@ func (m *Member) Alive() []string {
 	if m.c.members[m.id] != m {
 		return []string{m.id}
 	}
+
 	var ids []string
 	for id := range m.c.members {
 		if !m.c.cut[[2]string{m.id, id}] {
@@ -234,12 +235,14 @@ func (m *Member) Request(ctx context.Context, to, topic string, payload []byte) 
 		fn = o.handlers[topic]
 	}
 	m.c.mu.Unlock()
+
 	switch {
 	case o == nil || cut:
 		return nil, fmt.Errorf("electiontest: %s cannot reach %s", m.id, to)
 	case fn == nil:
 		return nil, fmt.Errorf("electiontest: %s has no handler for %q", to, topic)
 	}
+
 	type reply struct {
 		payload []byte
 		err     error

@@ -24,10 +24,12 @@ func TestMembership(t *testing.T, join func(t *testing.T) (m election.Membership
 	a, leaveA := join(t)
 	defer leaveA()
 	timing.Eventually(t, func() bool { return slices.Equal(a.Alive(), []string{a.ID()}) }, "the first member is alive")
+
 	changes := make(chan struct{}, 1)
 	stop := a.Notify(changes)
 	silent := make(chan struct{}) // never read, because Notify must not block
 	defer a.Notify(silent)()
+
 	b, leave := join(t)
 	left := false
 	defer func() {
@@ -35,6 +37,7 @@ func TestMembership(t *testing.T, join func(t *testing.T) (m election.Membership
 			leave()
 		}
 	}()
+
 	both := []string{a.ID(), b.ID()}
 	slices.Sort(both)
 	if both[0] == both[1] {
@@ -43,6 +46,7 @@ func TestMembership(t *testing.T, join func(t *testing.T) (m election.Membership
 	if len(b.ID()) > 150 {
 		t.Fatalf("ID %q has %d bytes, want at most 150", b.ID(), len(b.ID()))
 	}
+
 	timing.Eventually(t, func() bool { return slices.Equal(a.Alive(), both) && slices.Equal(b.Alive(), both) }, "both see both, in order")
 	select {
 	case <-changes:
@@ -74,18 +78,21 @@ func testTags(t *testing.T, a, b election.Membership, changes <-chan struct{}) {
 	case <-changes:
 	default:
 	}
+
 	if err := b.SetTag("conformance.tag", "x"); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.Tag(b.ID(), "conformance.tag"); got != "x" {
 		t.Fatalf("a member's own tag is %q", got)
 	}
+
 	timing.Eventually(t, func() bool { return a.Tag(b.ID(), "conformance.tag") == "x" }, "the other sees the tag")
 	select {
 	case <-changes:
 	case <-time.After(timing.Timeout):
 		t.Fatal("a tag changed and Notify said nothing")
 	}
+
 	if err := b.SetTag("conformance.tag", ""); err != nil {
 		t.Fatal(err)
 	}
@@ -104,6 +111,7 @@ func testRequests(t *testing.T, a, b election.Membership) {
 		}
 		return append([]byte(from+":"), payload...), nil
 	})
+
 	payload := bytes.Repeat([]byte("x"), 10_000)
 	got, err := a.Request(timing.Context(t), b.ID(), "echo", payload)
 	if want := a.ID() + ":" + string(payload); err != nil || string(got) != want {
@@ -112,6 +120,7 @@ func testRequests(t *testing.T, a, b election.Membership) {
 	if _, err := a.Request(timing.Context(t), b.ID(), "echo", nil); err == nil {
 		t.Fatal("the handler failed, and the request did not")
 	}
+
 	gate := make(chan struct{})
 	defer b.Handle("slow", func(context.Context, string, []byte) ([]byte, error) { <-gate; return nil, nil })()
 	defer close(gate)
@@ -123,9 +132,11 @@ func testRequests(t *testing.T, a, b election.Membership) {
 	if got, err := a.Request(timing.Context(t), b.ID(), "echo", []byte("y")); err != nil || string(got) != a.ID()+":y" {
 		t.Fatalf("beside a handler that hangs: %q, %v", got, err)
 	}
+
 	if _, err := a.Request(timing.Context(t), "nobody", "echo", nil); err == nil {
 		t.Fatal("a request to nobody was answered")
 	}
+
 	stop()
 	if _, err := a.Request(timing.Context(t), b.ID(), "echo", payload); err == nil {
 		t.Fatal("a request to a topic without handler was answered")
@@ -154,6 +165,7 @@ func startPair(t *testing.T, open func(t *testing.T) election.DB, name string, t
 	c := New()
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
+
 	start := func(id string) (*election.Elector, context.CancelFunc) {
 		m := c.Join(id)
 		if id == "b" && ttl != 0 {
@@ -171,6 +183,7 @@ func startPair(t *testing.T, open func(t *testing.T) election.DB, name string, t
 		wg.Go(func() { _ = e.Run(ctx) })
 		return e, stop
 	}
+
 	a, stop := start("a")
 	timing.Eventually(t, a.IsLeader, "the first leads")
 	b, _ = start("b")
@@ -203,10 +216,12 @@ func testHandover(t *testing.T, open func(t *testing.T) election.DB) {
 	if err := write(t, db, b, first); !errors.Is(err, election.ErrDeposed) {
 		t.Fatalf("a fenced commit of a node that does not lead: %v", err)
 	}
+
 	timing.Eventually(t, func() bool { return a.Stats().Renewals > 0 }, "the lease is renewed")
 	if s := a.State(); !a.IsLeader() || s.Term != first {
 		t.Fatalf("after some renewals: %+v", s)
 	}
+
 	if err := a.TransferTo(timing.Context(t), "b"); err != nil {
 		t.Fatalf("handover: %v", err)
 	}
@@ -215,12 +230,14 @@ func testHandover(t *testing.T, open func(t *testing.T) election.DB) {
 	if second <= first {
 		t.Fatalf("term %d after %d", second, first)
 	}
+
 	if err := write(t, db, a, first); !errors.Is(err, election.ErrDeposed) {
 		t.Fatalf("a fenced commit of the leader before: %v", err)
 	}
 	if err := write(t, db, b, second); err != nil {
 		t.Fatalf("a fenced commit of the next leader: %v", err)
 	}
+
 	if n := count(t, db); n != 2 {
 		t.Fatalf("%d rows, want those of the two commits that were accepted", n)
 	}
@@ -262,6 +279,7 @@ func write(t *testing.T, db election.DB, e *election.Elector, term uint64) error
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	tx, err := conn.BeginTx(timing.Context(t), nil)
 	if err != nil {
 		t.Fatal(err)

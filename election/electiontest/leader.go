@@ -47,6 +47,7 @@ func (l *Leader) grant(unfenced bool) uint64 {
 		l.unfenced = true
 		l.unfencedEnded = make(chan struct{})
 	}
+
 	l.setLocked(election.State{LeaderID: l.id, Term: l.heldTerm, Known: true, Leading: l.unfenced, Reason: "the test granted it"})
 	return l.heldTerm
 }
@@ -63,6 +64,7 @@ func (l *Leader) Revoke(leader string) {
 	if l.heldTerm != 0 {
 		close(l.termEnded)
 	}
+
 	s := election.State{LeaderID: leader, Term: l.state.Term, Known: true, Reason: "the test revoked it"}
 	if leader != "" {
 		s.Term++
@@ -144,12 +146,14 @@ func (l *Leader) lead(ctx context.Context, fn func(ctx context.Context, term uin
 			l.callbacks.Add(1)
 		}
 		l.mu.Unlock()
+
 		if enter {
 			if err, revoked := l.runCallback(ctx, ended, term, fn); !revoked {
 				return err
 			}
 			continue
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -185,6 +189,7 @@ func (l *Leader) runCallback(ctx context.Context, ended <-chan struct{}, term ui
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	end := func() { cancel(election.ErrNotLeader) }
+
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	done := make(chan struct{})
@@ -196,6 +201,7 @@ func (l *Leader) runCallback(ctx context.Context, ended <-chan struct{}, term ui
 		case <-done:
 		}
 	})
+
 	err = fn(leadContext{ctx, ended, end}, term)
 	select {
 	case <-ended:

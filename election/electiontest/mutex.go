@@ -46,6 +46,7 @@ func testMutex(t *testing.T, open func(t *testing.T) election.DB) {
 			t.Fatalf("Owner returned %q, %v; want %q", got, err, want)
 		}
 	}
+
 	opts := &election.MutexOptions{TTL: time.Minute, Owner: owner}
 	first := lock(t, newMutex(t, open(t), "conformance", opts))
 	wantOwner(owner)
@@ -53,6 +54,7 @@ func testMutex(t *testing.T, open func(t *testing.T) election.DB) {
 	if !errors.Is(err, election.ErrLocked) || !strings.Contains(err.Error(), owner) {
 		t.Fatalf("TryLock of a held mutex returned %v; want ErrLocked and the owner", err)
 	}
+
 	if err := first.Unlock(first.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -84,6 +86,7 @@ func testMutexExpiry(t *testing.T, open func(t *testing.T) election.DB) {
 	other := open(t)
 	first := lock(t, newMutex(t, db, "expiry", &election.MutexOptions{TTL: 4 * time.Second}))
 	db.severed.Store(1)
+
 	ctx := timing.Context(t)
 	for range time.Tick(100 * time.Millisecond) {
 		second, err := newMutex(t, other, "expiry", &election.MutexOptions{TTL: time.Second}).TryLock(ctx)
@@ -93,6 +96,7 @@ func testMutexExpiry(t *testing.T, open func(t *testing.T) election.DB) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := first.Unlock(ctx); !errors.Is(err, election.ErrDeposed) {
 			t.Errorf("the mutex was taken while its lease was valid: Unlock returned %v", err)
 		}
@@ -109,6 +113,7 @@ func testMutexWaiters(t *testing.T, open func(t *testing.T) election.DB) {
 	for i := range 4 {
 		lock(t, newMutex(t, db, fmt.Sprint("held-", i), opts))
 	}
+
 	ctx := timing.Context(t)
 	var inside atomic.Int64
 	var wg sync.WaitGroup
@@ -120,6 +125,7 @@ func testMutexWaiters(t *testing.T, open func(t *testing.T) election.DB) {
 				t.Error(err)
 				return
 			}
+
 			if inside.Add(1) != 1 {
 				t.Error("two goroutines hold the mutex")
 			}
@@ -128,6 +134,7 @@ func testMutexWaiters(t *testing.T, open func(t *testing.T) election.DB) {
 				err = errors.Join(conn.PingContext(ctx), conn.Close())
 			}
 			inside.Add(-1)
+
 			if err := errors.Join(err, l.Unlock(ctx)); err != nil {
 				t.Error(err)
 			}

@@ -6,8 +6,8 @@ import (
 )
 
 // Advisory is the state machine of an election without a database. Members announce their claims
-// through the cluster. None of the guarantees G1 to G3 applies: there can be a second leader on the
-// other side of a partition, and while claims are in transit.
+// through the cluster. None of the guarantees Fencing, One leader and Increasing terms applies:
+// there can be a second leader on the other side of a partition, and while claims are in transit.
 //
 // # States and transitions
 //
@@ -17,7 +17,7 @@ import (
 //	follower      → leader         No member claims, and this one is the lowest candidate
 //	                               or was nominated.
 //	leader        → leader         A higher term appears after a partition. It claims the next.
-//	leader        → stepping down  It resigns, becomes ineligible or yields to a lower ID.
+//	leader        → stepping down  It resigns, becomes ineligible or hands over to a lower ID.
 //	stepping down → follower       Its callbacks have returned, or the deadline has passed.
 //	any claimant  → follower       A lower ID claims too, or the majority is lost.
 //
@@ -33,7 +33,7 @@ type Advisory struct {
 
 	// claimableSince is the time since which this process has been entitled to claim, or -1.
 	claimableSince time.Duration
-	turn           turn
+	order          takeoverOrder
 
 	handover *handover // nil unless term is set
 	lower    lowerIDs
@@ -57,7 +57,7 @@ func (m *Advisory) Step(now Now, ev Event) []Action {
 		for _, member := range m.view.Members {
 			m.highestTerm = max(m.highestTerm, member.Claim)
 			if member.Claim > 0 && member.ID != m.view.Me {
-				m.turn.yieldUntil = 0
+				m.order.lastUntil = 0
 			}
 		}
 		if m.term != 0 {
@@ -72,8 +72,9 @@ func (m *Advisory) Step(now Now, ev Event) []Action {
 	case AskResult:
 		m.onAskResult(now, ev)
 	case Nominated:
-		m.turn = turn{nominatedUntil: now.Mono + m.cfg.TTL}
+		m.order = takeoverOrder{nominatedUntil: now.Mono + m.cfg.TTL}
 	}
+
 	switch {
 	case !m.view.settled():
 		return nil
@@ -115,9 +116,10 @@ func (m *Advisory) becomeFollower(now Now, reason string) []Action {
 	m.lower = lowerIDs{}
 	m.reason = reason
 	m.claimableSince = -1
+
 	out := []Action{Claim{}}
 	if h != nil {
-		m.turn.yieldUntil = now.Mono + m.cfg.TTL + m.cfg.RenewInterval
+		m.order.lastUntil = now.Mono + m.cfg.TTL + m.cfg.RenewInterval
 		if h.to != "" {
 			out = append(out, Nominate{To: h.to, Term: term})
 		}
@@ -152,6 +154,7 @@ func (m *Advisory) planAsLeader(now Now) []Action {
 	if leader, _ := m.claimant(); leader.ID != m.view.Me {
 		return m.becomeFollower(now, fmt.Sprintf("%s, a lower ID, leads too", leader.ID))
 	}
+
 	switch {
 	case m.handover.drained(now, m.running):
 		return m.becomeFollower(now, m.handover.reason)
@@ -169,6 +172,7 @@ func (m *Advisory) planAsLeader(now Now) []Action {
 		m.stepDown(now, to, "this member is not eligible any more")
 		return m.planAsLeader(now)
 	}
+
 	if h := m.lower.handover(now, m.cfg.StableFor); h != nil {
 		m.handover, h.to = h, h.candidates[0]
 		return []Action{Ask{To: h.to}}
@@ -176,27 +180,29 @@ func (m *Advisory) planAsLeader(now Now) []Action {
 	return nil
 }
 
-// planAsFollower claims the leadership if it is vacant and it is this process's turn.
+// planAsFollower claims the leadership if it is vacant and this process is the next to lead.
 func (m *Advisory) planAsFollower(now Now) []Action {
 	_, claimed := m.claimant()
 	candidates := m.view.candidates("")
 	alone := len(m.view.Members) == 1
-	nominated := now.Mono < m.turn.nominatedUntil
-	yielding := !alone && now.Mono < m.turn.yieldUntil
-	ownTurn := len(candidates) > 0 && !yielding && (candidates[0] == m.view.Me || nominated)
-	if claimed || !m.view.mayLead(m.cfg) || !m.hasMajority() || !ownTurn {
+	nominated := now.Mono < m.order.nominatedUntil
+	goesLast := !alone && now.Mono < m.order.lastUntil
+	isNext := len(candidates) > 0 && !goesLast && (candidates[0] == m.view.Me || nominated)
+	if claimed || !m.view.mayLead(m.cfg) || !m.hasMajority() || !isNext {
 		m.claimableSince = -1
 		return nil
 	}
+
 	if m.claimableSince < 0 {
 		m.claimableSince = now.Mono
 	}
 	if !alone && !nominated && now.Mono-m.claimableSince < m.cfg.PollInterval {
 		return nil // another member's claim may still be in transit
 	}
+
 	m.term = max(m.highestTerm+1, m.termFloor)
 	m.highestTerm = m.term
-	m.turn = turn{}
+	m.order = takeoverOrder{}
 	m.lower = newLowerIDs(m.view)
 	m.reason = "the lowest eligible ID of those alive"
 	return []Action{Claim{Term: m.term}}
@@ -242,18 +248,20 @@ func (m *Advisory) Willing(Now) bool { return m.view.mayLead(m.cfg) }
 // Next returns the time after which the caller must send a Tick, unless another event comes first.
 func (m *Advisory) Next(now Now) time.Duration {
 	next := m.cfg.TTL
+
 	if m.claimableSince >= 0 && m.term == 0 {
 		next = min(next, m.claimableSince+m.cfg.PollInterval-now.Mono)
 	}
 	if m.handover.isSteppingDown() {
 		next = min(next, m.handover.deadline-now.Mono)
 	}
-	if now.Mono < m.turn.yieldUntil {
-		next = min(next, m.turn.yieldUntil-now.Mono)
+	if now.Mono < m.order.lastUntil {
+		next = min(next, m.order.lastUntil-now.Mono)
 	}
 	if wait := m.lower.untilStable(now, m.cfg.StableFor); wait > 0 && m.handover == nil {
 		next = min(next, wait)
 	}
+
 	return max(0, next)
 }
 

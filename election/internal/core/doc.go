@@ -5,7 +5,7 @@
 //
 // Two state machines share the events and actions. In [Lease], a row of the database decides. In
 // [Advisory], there is no database and the members announce claims. Start with the comment of
-// Lease.
+// Lease. The file election/lease_design.go describes the packages around this one.
 //
 // # Terms
 //

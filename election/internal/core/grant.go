@@ -57,21 +57,23 @@ func (m *Lease) newGrant(ev AcquireResult) *grant {
 	g := &grant{term: ev.Term, validFrom: ev.Sent, nextRenew: ev.Sent.Mono + m.cfg.RenewInterval}
 	switch row := m.seen.row; {
 	case row.Holder == "" && row.writtenOnThisRun() && !row.JustRestarted:
-		// T2: a clean release states that all unfenced work has ended.
+		// T2, released lease: a clean release states that all unfenced work has ended.
 		g.quiet.notBefore = ev.Sent.Mono
 		g.reason = "the lease was free"
 	case row.Holder == Revoked:
-		// T3, or an unclean release: the old holder may work until a TTL after its last write.
+		// T3, early takeover, or an unclean release: the old holder may work until a TTL after its
+		// last write.
 		g.quiet.notBefore = m.seen.lastBeatAt.Mono + m.cfg.TTL
 		g.reason = "the lease was revoked"
 		if m.attempts.isOwnRevocation(row) {
 			g.quiet.predecessor = m.predecessor
 		}
 	default:
-		// T1: the TTL passed before the acquisition was sent.
+		// T1, silent lease: the TTL passed before the acquisition was sent.
 		g.quiet.notBefore = m.seen.unchangedSince.Mono + m.cfg.TTL
 		g.reason = "the lease was silent"
 	}
+
 	g.recordAcceptedWrite(ev.Sent)
 	return g
 }
@@ -114,7 +116,7 @@ func (m *Lease) lapse(now Now) {
 func (m *Lease) becomeLeader(now Now, g *grant, identity string) {
 	m.grant, m.pending, m.writtenOn, m.reason = g, nil, identity, g.reason
 	m.death.session = nil
-	m.turn = turn{}
+	m.order = takeoverOrder{}
 	m.handover = nil
 	m.attempts.escalate = false
 	m.attempts.blockedAt = Row{}
@@ -134,11 +136,13 @@ func (m *Lease) becomeFollower(now Now, reason string) {
 	m.poll.next = now.Mono
 }
 
+// onRenewResult extends or drops the grant, or schedules a prompt retry after an error.
 func (m *Lease) onRenewResult(now Now, ev RenewResult) {
 	if m.grant == nil && m.pending.hasTerm(ev.Term) && !ev.Fenced {
 		m.adoptPending(now, ev)
 		return
 	}
+
 	g := m.grant
 	if !g.hasTerm(ev.Term) {
 		return
@@ -152,6 +156,7 @@ func (m *Lease) onRenewResult(now Now, ev RenewResult) {
 		}
 		g.nextRenew = g.validFrom.Mono + m.cfg.RenewInterval
 		g.recordAcceptedWrite(ev.Sent)
+
 		if !ev.Fenced {
 			g.lock.inRow = ev.Lock
 			if ev.Lock == g.lock.held {

@@ -6,8 +6,8 @@ import (
 )
 
 // handover is a voluntary end of a leadership. It has two phases. First the leader keeps working
-// and asks the candidates in turn whether they are ready to lead. Then it steps down: its work is
-// cancelled, and it releases the leadership when the unfenced callbacks have returned or the
+// and asks the candidates one by one whether they are ready to lead. Then it steps down: its work
+// is cancelled, and it releases the leadership when the unfenced callbacks have returned or the
 // deadline has passed. A ResignRequest skips the first phase.
 type handover struct {
 	reason string
@@ -39,8 +39,8 @@ func (h *handover) drained(now Now, running int) bool {
 	return h.isSteppingDown() && (running == 0 || now.Mono >= h.deadline)
 }
 
-// planHandover begins a handover if this process may no longer lead or a lower ID has become
-// stable, and asks the next candidate of a handover in its first phase.
+// planHandover begins a handover if this process may no longer lead, it is impaired, or a lower ID
+// has become stable. It then asks the next candidate of a handover in its first phase.
 func (m *Lease) planHandover(now Now) []Action {
 	switch {
 	case m.handover != nil:
@@ -53,6 +53,8 @@ func (m *Lease) planHandover(now Now) []Action {
 			m.stepDown(now, "", m.handover.reason)
 		}
 	case m.view.Impaired:
+		// Renewals still succeed, so the lease would never pass to a node whose work can reach the
+		// database. The handover is optional, because the others may be impaired too.
 		if others := m.view.candidates(m.view.Me); len(others) > 0 && now.Mono >= m.nextOffer {
 			m.nextOffer = now.Mono + m.cfg.RenewInterval
 			m.handover = &handover{reason: "the application's pool is refused", candidates: others, optional: true}
@@ -60,6 +62,7 @@ func (m *Lease) planHandover(now Now) []Action {
 	default:
 		m.handover = m.lower.handover(now, m.cfg.StableFor)
 	}
+
 	if h := m.handover; h != nil && !h.steppingDown && h.to == "" && len(h.candidates) > 0 {
 		h.to = h.candidates[0]
 		return []Action{Ask{To: h.to}}
@@ -67,11 +70,14 @@ func (m *Lease) planHandover(now Now) []Action {
 	return nil
 }
 
+// onAskResult steps down in favor of a candidate that is willing, and otherwise goes on to the next
+// one. If none is left, the leader steps down without a successor, unless the handover is optional.
 func (m *Lease) onAskResult(now Now, ev AskResult) {
 	h := m.handover
 	if m.grant == nil || !h.awaits(ev.To) {
 		return
 	}
+
 	switch {
 	case ev.Willing:
 		m.stepDown(now, ev.To, h.reason)
@@ -105,14 +111,16 @@ func (m *Lease) onReleaseResult(now Now, ev ReleaseResult) []Action {
 	h := m.handover
 	if g != nil && h != nil {
 		m.becomeFollower(now, h.reason)
-		m.turn.yieldUntil = now.Mono + 2*m.cfg.TTL // the others may first have to wait for a TTL
+		m.order.lastUntil = now.Mono + 2*m.cfg.TTL // the others may first have to wait for a TTL
 	}
+
 	m.poll.next = now.Mono
 	if ev.Err != "" {
 		m.fault = ev.Err
 		m.poll.next = now.Mono + m.cfg.PollInterval
 		return nil
 	}
+
 	if g == nil || h == nil || h.to == "" {
 		return nil
 	}
@@ -123,8 +131,8 @@ func (m *Lease) onReleaseResult(now Now, ev ReleaseResult) []Action {
 // been a candidate. The leader hands over to one that has stayed for Config.StableFor.
 type lowerIDs map[string]time.Duration
 
-// exempt marks a member that has been a candidate since the term began. It had its turn then, so it
-// is no reason to move the leadership.
+// exempt marks a member that has been a candidate since the term began. It had its chance to take
+// the lease then, so it is no reason to move the leadership.
 const exempt = time.Duration(-1)
 
 // newLowerIDs returns the lowerIDs at the start of a term.
@@ -149,6 +157,7 @@ func (l lowerIDs) update(now Now, v View) {
 			}
 		}
 	}
+
 	for id := range l {
 		if !present[id] {
 			delete(l, id)
@@ -168,6 +177,7 @@ func (l lowerIDs) handover(now Now, stableFor time.Duration) *handover {
 	if lowest == "" {
 		return nil
 	}
+
 	reason := fmt.Sprintf("handed over to %s, the lower ID", lowest)
 	return &handover{reason: reason, candidates: []string{lowest}, optional: true}
 }

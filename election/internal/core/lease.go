@@ -3,10 +3,10 @@ package core
 import "time"
 
 // Lease is the state machine of an election that a row of the database decides. The names of rules
-// (Validity, Identity, T1 to T3, Quiet, Lapse, Unknown outcome) and guarantees (G1 to G3) are those
-// of "Leases and fencing" in docs/architecture.md. Package lease assigns the terms and fences
-// transactions. T1 is a takeover after expiry, T2 one after a release, and T3 an early one after a
-// revocation.
+// (Validity, Identity, T1 to T3, Quiet, Lapse, Unknown outcome) are those of "Leases and fencing"
+// in docs/architecture.md, and the names of guarantees (Fencing, One leader) are those of
+// docs/reference/election.md. Package lease assigns the terms and fences transactions. T1 is a
+// takeover after expiry, T2 one after a release, and T3 an early one after a revocation.
 //
 // # States
 //
@@ -27,7 +27,7 @@ import "time"
 //	uncertain     → leader         The row names this process, and a renewal succeeds in time.
 //	uncertain     → follower       That renewal finds another holder, or the validity ends.
 //	fenced leader ↔ full leader    See below.
-//	leader        → stepping down  It resigns, becomes ineligible or yields to a lower ID.
+//	leader        → stepping down  It resigns, becomes ineligible or hands over to a lower ID.
 //	stepping down → follower       Release returns.
 //	any holder    → follower       The validity ends (Lapse), or a renewal finds the lease lost.
 //
@@ -56,8 +56,8 @@ import "time"
 //   - The holder column is cleared only by a holder whose term is quiet and whose unfenced
 //     callbacks have returned. Every other release, and every revocation, writes Revoked.
 //   - Without Config.Proven, the view affects only when a process revokes or acquires the lease,
-//     and not when a term becomes quiet. A wrong view therefore cannot reorder fenced commits (G1)
-//     or let two leaders do unfenced work at once (G2).
+//     and not when a term becomes quiet. A wrong view therefore cannot reorder fenced commits
+//     (Fencing) or let two leaders do unfenced work at once (One leader).
 type Lease struct {
 	cfg  Config
 	view View
@@ -68,11 +68,11 @@ type Lease struct {
 
 	// These fields serve a follower.
 	poll        pollSchedule
-	seen        observation  // T1, T2, Identity
-	death       holderDeath  // T3
-	attempts    attempts     // earlier takeover attempts
-	turn        turn         // the order among candidates
-	predecessor *predecessor // Quiet with Config.Proven; set by revoke
+	seen        observation   // T1 (silent lease), T2 (released lease), Identity
+	death       holderDeath   // T3 (early takeover)
+	attempts    attempts      // earlier takeover attempts
+	order       takeoverOrder // the order among candidates
+	predecessor *predecessor  // Quiet with Config.Proven; set by revoke
 
 	// These fields serve a holder.
 	grant     *grant // Validity, Quiet, Lapse; nil in a follower
@@ -98,10 +98,12 @@ func (m *Lease) ownName() string { return m.view.Me + "/" + m.cfg.Nonce }
 // a late result cannot revive an expired lease.
 func (m *Lease) Step(now Now, ev Event) []Action {
 	m.lapse(now)
+
 	var out []Action
 	switch ev := ev.(type) {
 	case ViewUpdate:
 		m.onView(now, ev.View)
+
 	case PollResult:
 		m.busy = false
 		out = m.onPollResult(now, ev)
@@ -119,6 +121,7 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 	case RevokeResult:
 		m.busy = false
 		out = m.onRevokeResult(now, ev)
+
 	case LockTaken:
 		if g := m.grant; g.hasTerm(ev.Term) {
 			g.lock.held = ev.Session
@@ -140,6 +143,7 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 		if g := m.grant; g.hasTerm(ev.Term) {
 			g.renewBy(now.Mono)
 		}
+
 	case SessionEnded:
 		m.death.session = &endedSession{SessionEnded: ev, at: now.Mono, conn: m.seen.row.Conn}
 		m.poll.next = now.Mono
@@ -149,6 +153,7 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 	case RowChanged:
 		m.poll.repeat = m.busy
 		m.poll.next = now.Mono
+
 	case UnfencedCount:
 		m.running = ev.Running
 	case ResignRequest:
@@ -158,9 +163,10 @@ func (m *Lease) Step(now Now, ev Event) []Action {
 	case AskResult:
 		m.onAskResult(now, ev)
 	case Nominated:
-		m.turn = turn{nominatedUntil: now.Mono + m.cfg.TTL}
+		m.order = takeoverOrder{nominatedUntil: now.Mono + m.cfg.TTL}
 		m.poll.next = now.Mono
 	}
+
 	return append(out, m.plan(now)...)
 }
 
@@ -178,6 +184,7 @@ func (m *Lease) plan(now Now) []Action {
 	if !m.view.settled() {
 		return nil
 	}
+
 	out := m.predecessor.planConfirm(now)
 	if m.grant == nil {
 		if now.Mono >= m.poll.next {
@@ -185,11 +192,13 @@ func (m *Lease) plan(now Now) []Action {
 		}
 		return out
 	}
+
 	out = append(out, m.planHandover(now)...)
 	g := m.grant
 	if g.quiet.predecessor.provenDead() {
 		g.quiet.reached = true
 	}
+
 	if m.handover.drained(now, m.running) && !m.busy {
 		// A clean release lets the successor start unfenced work at once, so it requires that
 		// neither this process nor an earlier leader can still be doing any.
@@ -199,6 +208,7 @@ func (m *Lease) plan(now Now) []Action {
 		}
 		return append(out, m.issue(Release{Term: g.term, Holder: m.ownName(), Mark: mark})...)
 	}
+
 	if now.Mono >= g.nextRenew {
 		out = append(out, m.issue(Renew{Term: g.term, Holder: m.ownName(), Lock: g.lock.held})...)
 	}

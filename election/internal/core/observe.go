@@ -26,14 +26,15 @@ type observation struct {
 	// decision depends on it.
 	unconfirmed bool
 
-	// unchangedSince is when row was first read. Rule T1 counts from here.
+	// unchangedSince is when row was first read. Rule T1, the takeover of a silent lease, counts
+	// from here.
 	unchangedSince Now
 	// lastBeatAt is a time after the last write of any holder that may still be working. Rule Quiet
 	// counts from here. It equals unchangedSince, except that a revocation does not advance it.
 	lastBeatAt Now
 	// termSince is when row.Term was first read.
 	termSince Now
-	// freeSince is when a released or revoked row became available. The candidates' turns count
+	// freeSince is when a released or revoked row became available. The delays of mayTryNow count
 	// from here. It equals unchangedSince, except that it keeps advancing while the row is
 	// JustRestarted.
 	freeSince Now
@@ -66,6 +67,7 @@ func (o *observation) record(row Row, at Now, ttl time.Duration) {
 		o.unchangedSince = at
 		o.freeSince = at
 	}
+
 	if row.JustRestarted {
 		o.freeSince = at
 	}
@@ -127,6 +129,7 @@ func (d *holderDeath) recordView(now Now, v View, term uint64) bool {
 	for _, member := range v.Members {
 		delete(d.goneInTerm, member.ID)
 	}
+
 	if _, known := d.goneInTerm[v.GoneHolder]; v.GoneHolder == "" || known {
 		return false
 	}
@@ -158,10 +161,13 @@ func (d *holderDeath) reportedGone(v View, row Row) bool {
 	return v.GoneHolder == HolderID(row.Holder) && d.goneInTerm[v.GoneHolder] == row.Term
 }
 
+// onView stores a view. A follower reads the row at once if the view has news of the holder's
+// death, or no longer justifies reading it less often.
 func (m *Lease) onView(now Now, v View) {
 	if m.death.recordView(now, v, m.seen.row.Term) || (m.view.HolderHealthy && !v.HolderHealthy) {
 		m.poll.next = now.Mono
 	}
+
 	m.view = v
 	m.predecessor.onView(v)
 	m.death.noteLiveHolder(v, m.seen.row)
@@ -173,6 +179,9 @@ func (m *Lease) onView(now Now, v View) {
 // onPollResult records a reading of the row and returns the statement that it calls for, if any.
 func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 	m.poll.next = now.Mono + m.cfg.PollInterval
+
+	// An older candidate watches the holder and would take over first. While the same holder keeps
+	// renewing, this process therefore reads the row only once for each renewal.
 	if m.view.HolderHealthy && ev.Err == "" && ev.Row.Holder == m.seen.row.Holder && !m.seen.shows(ev.Row) {
 		m.poll.next = now.Mono + m.cfg.RenewInterval
 	}
@@ -180,6 +189,7 @@ func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 		m.poll.repeat = false
 		m.poll.next = now.Mono
 	}
+
 	if ev.Err != "" {
 		m.fault = ev.Err
 		return nil
@@ -196,6 +206,7 @@ func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 	} else if m.attempts.err != "" {
 		m.fault = m.attempts.err
 	}
+
 	if row.Identity == Standby {
 		m.seen.valid = false
 		m.seen.hasRead = false
@@ -204,13 +215,14 @@ func (m *Lease) onPollResult(now Now, ev PollResult) []Action {
 	}
 
 	m.seen.record(row, ev.At, m.cfg.TTL)
-	if row.JustRestarted && now.Mono < m.turn.nominatedUntil {
+	if row.JustRestarted && now.Mono < m.order.nominatedUntil {
 		// A released lease cannot be taken yet, so the nomination is extended until it can.
-		m.turn.nominatedUntil = now.Mono + m.cfg.TTL
+		m.order.nominatedUntil = now.Mono + m.cfg.TTL
 	}
+
 	m.death.noteLiveHolder(m.view, row)
 	if HolderID(row.Holder) != "" && row.Holder != m.ownName() {
-		m.turn.yieldUntil = 0
+		m.order.lastUntil = 0
 	}
 	return m.considerTakeover(now)
 }

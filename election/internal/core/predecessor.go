@@ -7,7 +7,7 @@ import "time"
 //
 // The evidence is strong but not conclusive: a firewall that sends resets on behalf of a live host
 // can fake it. With Config.Proven, two leaders can therefore briefly do unfenced work at once, so
-// guarantee G2 excludes it.
+// the guarantee One leader excludes it.
 //
 // All methods accept a nil receiver.
 type predecessor struct {
@@ -58,6 +58,7 @@ func (p *predecessor) planConfirm(now Now) []Action {
 	if p.confirmed || p.asking || now.Mono < p.nextAsk {
 		return nil
 	}
+
 	if p.noWitness {
 		p.confirmed = true
 		return nil

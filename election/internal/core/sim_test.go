@@ -55,7 +55,7 @@ type simKind struct {
 	maria  bool    // fences check only the term, and only the uptime shows a restart
 }
 
-// exclusive reports whether guarantee G2 applies, which needs clock rates within 16%.
+// exclusive reports whether the guarantee One leader applies, which needs clock rates within 16%.
 func (k simKind) exclusive() bool { return k.skew <= 0.07 }
 
 // simDB is the content of the database: both rows, and the highest term of a commit.

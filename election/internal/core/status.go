@@ -10,6 +10,7 @@ func (m *Lease) Status(now Now) Status {
 		s.Reason = "the cluster's view is not settled yet"
 		return s
 	}
+
 	if g := m.grant; g != nil && !g.expired(now, m.cfg) {
 		s.Known = true
 		s.Term = g.term
@@ -22,12 +23,14 @@ func (m *Lease) Status(now Now) Status {
 			s.ValidFrom = g.validFrom
 			s.Unfenced = g.allowsUnfenced()
 		}
+
 		s.RowNamesLock = g.lock.inRow != ""
 		// The lock is kept while stepping down. Freeing it before the lease would look like a
 		// crash.
 		s.Lock.Hold = g.term
 		return s
 	}
+
 	row := m.seen.row
 	s.Term = row.Term
 	if !m.seen.recent(now, m.cfg.TTL) {
@@ -39,6 +42,7 @@ func (m *Lease) Status(now Now) Status {
 		}
 		return s
 	}
+
 	s.Known = true
 	id := HolderID(row.Holder)
 	if id != "" && row.Holder != m.ownName() && !m.seen.expired(now, m.cfg.TTL) {
@@ -77,6 +81,7 @@ func (m *Lease) Next(now Now) time.Duration {
 	if !m.view.settled() {
 		return m.cfg.TTL
 	}
+
 	g := m.grant
 	if g == nil {
 		if m.busy {
@@ -84,6 +89,7 @@ func (m *Lease) Next(now Now) time.Duration {
 		}
 		return max(0, m.poll.next-now.Mono)
 	}
+
 	next := m.cfg.validity() - now.ElapsedAsHolder(g.validFrom)
 	if !m.busy {
 		next = min(next, g.nextRenew-now.Mono)

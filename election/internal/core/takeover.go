@@ -19,21 +19,22 @@ func (a *attempts) isOwnRevocation(row Row) bool {
 	return row.Holder == Revoked && row.Term == a.revoked.Term && row.Beat == a.revoked.Beat+1
 }
 
-// turn holds the exceptions to the rule that candidates try in ascending order of ID.
-type turn struct {
+// takeoverOrder holds the exceptions to the rule that candidates try in ascending order of ID.
+type takeoverOrder struct {
 	// nominatedUntil is the time until which this process goes first, because the leader chose it.
 	nominatedUntil time.Duration
-	// yieldUntil is the time until which this process goes last, because it gave up the lease. It
+	// lastUntil is the time until which this process goes last, because it gave up the lease. It
 	// is cleared once another process is seen to lead.
-	yieldUntil time.Duration
+	lastUntil time.Duration
 }
 
-// considerTakeover applies the rules T1 to T3 to the observed row, and returns the statement to
-// issue, if any.
+// considerTakeover applies the rules T1 (silent lease), T2 (released lease) and T3 (early takeover)
+// to the observed row, and returns the statement to issue, if any.
 func (m *Lease) considerTakeover(now Now) []Action {
 	if m.grant != nil || !m.view.settled() {
 		return nil
 	}
+
 	row := m.seen.row
 	if row.Holder == m.ownName() && m.writtenOn == row.Identity && row.writtenOnThisRun() {
 		if m.pending.hasTerm(row.Term) {
@@ -43,16 +44,17 @@ func (m *Lease) considerTakeover(now Now) []Action {
 		// Lapse: this process's lease has expired. Freeing it saves the others the rest of the TTL.
 		return m.issue(Release{Term: row.Term, Holder: row.Holder, Mark: Revoked})
 	}
+
 	holderID, unchangedSince := HolderID(row.Holder), m.seen.unchangedSince.Mono
 	switch {
 	case row.writtenOnThisRun() && !row.JustRestarted && (row.Holder == "" || row.Holder == Revoked):
-		// T2, and the second step of T3.
-		if m.isOwnTurn(now, "", m.seen.freeSince.Mono) {
+		// T2, a released lease, or the second step of T3, which takes the lease after revoking it.
+		if m.mayTryNow(now, "", m.seen.freeSince.Mono) {
 			return m.acquire()
 		}
 	case m.seen.expired(now, m.cfg.TTL):
-		// T1.
-		if m.isOwnTurn(now, holderID, unchangedSince+m.cfg.TTL) {
+		// T1, a lease that has been silent for a TTL.
+		if m.mayTryNow(now, holderID, unchangedSince+m.cfg.TTL) {
 			if m.attempts.blockedAt.same(row) && holderID != "" {
 				// The holder's fenced transactions could starve the takeover. A revocation makes
 				// its further fences fail.
@@ -61,36 +63,38 @@ func (m *Lease) considerTakeover(now Now) []Action {
 			return m.acquire()
 		}
 	case holderID == "", row.JustRestarted:
-		// The server may have lost a later grant to another process, so only T1 is safe. Neither a
-		// release nor the death of the holder that the row names proves anything.
+		// The server may have lost a later grant to another process, so only the wait for a TTL
+		// (T1) is safe. Neither a release nor the death of the holder that the row names proves
+		// anything.
 	case m.death.sessionEnded(row):
-		// T3, on the database's evidence.
-		if m.isOwnTurn(now, holderID, max(m.death.session.at, unchangedSince)) {
+		// T3, an early takeover, on the database's evidence.
+		if m.mayTryNow(now, holderID, max(m.death.session.at, unchangedSince)) {
 			return m.revoke(now)
 		}
 	case m.death.reportedGone(m.view, row):
-		// T3, on the cluster's evidence. Config.Proven also needs SessionEnded, and this process
-		// stops waiting for the lock once it has revoked the lease. It therefore allows that event
-		// a moment.
+		// T3, an early takeover, on the cluster's evidence. Config.Proven also needs SessionEnded,
+		// and this process stops waiting for the lock once it has revoked the lease. It therefore
+		// allows that event a moment.
 		grace := m.cfg.TTL / 60
 		if m.cfg.Proven && row.LockSession != "" && now.Mono-m.death.goneAt < grace {
 			m.poll.next = now.Mono + grace/5
-		} else if m.isOwnTurn(now, holderID, max(m.death.goneAt, unchangedSince)) {
+		} else if m.mayTryNow(now, holderID, max(m.death.goneAt, unchangedSince)) {
 			return m.revoke(now)
 		}
 	}
 	return nil
 }
 
-// isOwnTurn reports whether this process should try for a lease that has been available since the
-// given time. holderID is the holder to be replaced, which gets no turn, or "".
+// mayTryNow reports whether this process should try for a lease that has been available since the
+// given time. holderID is the holder to be replaced, which does not count as a candidate, or "".
 //
-// The database decides between candidates that try at once, so turns only avoid collisions. Each
-// candidate's turn comes eventually, because those before it may have no elector or no database.
-func (m *Lease) isOwnTurn(now Now, holderID string, availableSince time.Duration) bool {
+// The database decides between candidates that try at once, so the delays only avoid collisions.
+// Each candidate tries eventually, because those before it may have no elector or no database.
+func (m *Lease) mayTryNow(now Now, holderID string, availableSince time.Duration) bool {
 	if !m.view.mayLead(m.cfg) {
 		return false
 	}
+
 	var ahead, others time.Duration // numbers of candidates
 	for _, id := range m.view.candidates(holderID) {
 		if id < m.view.Me {
@@ -100,13 +104,15 @@ func (m *Lease) isOwnTurn(now Now, holderID string, availableSince time.Duration
 			others++
 		}
 	}
+
 	row := m.seen.row
-	yielding := now.Mono < m.turn.yieldUntil && others > 0
-	if now.Mono < m.turn.nominatedUntil || (m.attempts.isOwnRevocation(row) && !yielding) {
+	goesLast := now.Mono < m.order.lastUntil && others > 0
+	if now.Mono < m.order.nominatedUntil || (m.attempts.isOwnRevocation(row) && !goesLast) {
 		return true
 	}
+
 	wait := ahead * m.cfg.Stagger
-	if yielding { // go last, but still lead if none of the others does
+	if goesLast { // it still leads if none of the others does
 		wait += others*m.cfg.Stagger + m.cfg.RenewInterval
 	}
 	if row.Term > 0 && others > 0 && HolderID(row.Holder) == "" {
@@ -115,6 +121,7 @@ func (m *Lease) isOwnTurn(now Now, holderID string, availableSince time.Duration
 	return now.Mono-availableSince >= wait
 }
 
+// acquire issues an Acquire for the observed row. An escalation applies to one attempt only.
 func (m *Lease) acquire() []Action {
 	escalate := m.attempts.escalate
 	m.attempts.escalate = false
@@ -136,6 +143,7 @@ func (m *Lease) revoke(now Now) []Action {
 		}
 		m.predecessor.onView(m.view)
 	}
+
 	return m.issue(Revoke{Row: row})
 }
 
@@ -160,6 +168,7 @@ func (m *Lease) onRevokeResult(now Now, ev RevokeResult) []Action {
 func (m *Lease) onAcquireResult(now Now, ev AcquireResult) {
 	m.poll.next = now.Mono + m.cfg.PollInterval
 	m.attempts.err = ""
+
 	switch ev.Outcome {
 	case Granted:
 		m.fault = ""

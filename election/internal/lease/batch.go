@@ -58,6 +58,7 @@ func (s *Store) renewAll(ctx context.Context, grants []*Grant, single bool) ([]o
 		}
 		return []outcome{written}, nil
 	}
+
 	set := `beat=beat+1, server=(SELECT ` + s.identity() + `), lock_session=h.s, expires_us=` + s.now() + `+h.u`
 	return s.updateAll(ctx, batchOf(grants, true), set, ``)
 }
@@ -78,6 +79,7 @@ func (s *Store) releaseAll(ctx context.Context, grants []*Grant, single bool) ([
 func (s *Store) updateAll(ctx context.Context, batch []batchRow, set, condition string) ([]outcome, error) {
 	encoded, _ := json.Marshal(batch) // strings and numbers always encode
 	match := `b.name=h.n AND b.holder=h.h AND b.term=h.t` + condition
+
 	return write(ctx, s, func(c *connbudget.Conn) ([]outcome, error) {
 		n, err := affected(c.ExecContext(ctx, s.batchUpdate(set, match), string(encoded)))
 		if err != nil {
@@ -90,6 +92,8 @@ func (s *Store) updateAll(ctx context.Context, batch []batchRow, set, condition 
 	})
 }
 
+// readOutcomes reads the rows of a batch back after updateAll. A row that no longer matches is
+// missing. One that matches was written if it has the new stamp, and otherwise was skipped.
 func (s *Store) readOutcomes(ctx context.Context, c *connbudget.Conn, batch []batchRow, encoded, match string) ([]outcome, error) {
 	byHolder := make(map[string]outcome, len(batch))
 	query := `SELECT h.h, b.lock_session=h.s FROM ` + s.batchJoin(match)
@@ -108,6 +112,7 @@ func (s *Store) readOutcomes(ctx context.Context, c *connbudget.Conn, batch []ba
 	if err != nil {
 		return nil, err
 	}
+
 	outcomes := make([]outcome, len(batch))
 	for i, row := range batch {
 		outcomes[i] = byHolder[row.Holder]

@@ -58,6 +58,7 @@ func parseHolder(holder string) (owner string, ttl time.Duration) {
 	if plain, err := url.PathUnescape(owner); err == nil {
 		owner = plain
 	}
+
 	_, rest, _ = strings.Cut(rest, "@")
 	if ms, err := strconv.Atoi(rest); err == nil {
 		return owner, time.Duration(ms) * time.Millisecond
@@ -76,10 +77,13 @@ func (c *Contender) Owner(ctx context.Context) (string, error) {
 		}
 		return holder, err
 	})
+
 	owner, _ := parseHolder(holder)
 	return owner, err
 }
 
+// queues has a channel for each pool and mutex. The contender that has put a value into it is the
+// one that polls.
 var queues shared[chan struct{}]
 
 // Queue waits until the earlier contenders of this process have left, so that only one of them
@@ -136,10 +140,13 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 			c.pin.returnToPool()
 		}
 	}()
+
+	// The first acquisition on a pool reserves a connection, for which the pool's limit must be
+	// known. Measuring that later would use up a part of the lease.
 	if c.pin.Pinned {
-		connbudget.Measure(ctx, c.DB) // later, it would use up a part of the lease
+		connbudget.Measure(ctx, c.DB)
 	}
-	c.yieldToRenewals(ctx)
+	c.awaitLateRenewals(ctx)
 
 	now := time.Now() // before the read: a slow response must not make the lease look older
 	o, serverAge, err := c.read(ctx)
@@ -172,6 +179,7 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 		return c.take(ctx)
 	}
 
+	// The holder may have died, and the wait that proves it may be longer than this call.
 	if o.Holder != "" && !valid {
 		sightings.save(c.pool, c.Name, c.watch)
 	}
@@ -202,6 +210,8 @@ func (c *Contender) read(ctx context.Context) (o observation, serverAge time.Dur
 	return o, serverAge, nil
 }
 
+// take tries to acquire the row c.seen, and first sweeps unused mutexes if that is due. Its results
+// are those of Try.
 func (c *Contender) take(ctx context.Context) (*Grant, error) {
 	// A cancelled COMMIT may have succeeded, which would leave the mutex locked for a TTL.
 	usual := c.Timeout(2 * baseTTL)

@@ -45,7 +45,7 @@ func unavailable(err error) bool {
 }
 
 // strictIsolation is an expression that is true if an UPDATE in autocommit mode can fail with a
-// serialization error.
+// serialization error. See write.
 func (s *Store) strictIsolation() string {
 	if s.Dialect == dialect.Postgres {
 		return `current_setting('transaction_isolation') NOT LIKE 'read %'`
@@ -120,6 +120,7 @@ func (s *Store) nextBeat() string {
 	return `beat+1`
 }
 
+// ignoreDup makes an INSERT do nothing if a row of that name exists.
 func (s *Store) ignoreDup(insert string) string {
 	if s.Dialect == dialect.MySQL {
 		return strings.Replace(insert, `INSERT`, `INSERT IGNORE`, 1)

@@ -12,7 +12,7 @@ import (
 
 // Fence reports, inside the application's transaction, whether holder still has the term. If so, no
 // later term can begin before tx ends, because an acquisition must update the row that Fence locks
-// (rule Fence, guarantee G1).
+// (rule Fence, guarantee Fencing).
 func (s *Store) Fence(ctx context.Context, tx Tx, term uint64, holder string) (bool, error) {
 	switch s.Dialect {
 	case dialect.Postgres:
@@ -27,6 +27,7 @@ func (s *Store) Fence(ctx context.Context, tx Tx, term uint64, holder string) (b
 		return found(tx.QueryRowContext(ctx, `SELECT 1 FROM nines_lease_terms `+
 			`WHERE name=? AND term=? AND holder=? LOCK IN SHARE MODE`, s.Name, term, holder))
 	}
+
 	// SQLite has one writer, so the fenced transaction blocks renewals. It therefore renews the
 	// lease itself.
 	ok, err := found(tx.QueryRowContext(ctx, `UPDATE nines_lease_beats SET beat=beat+1, server='sqlite', `+
@@ -44,6 +45,7 @@ func (s *Store) Superseded(ctx context.Context, err error, term uint64) bool {
 	if !dialect.Is(err, dialect.Serialization) {
 		return false
 	}
+
 	// Cancellation by the caller must not cost the lease its connection.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(2*time.Second))
 	defer cancel()
@@ -54,6 +56,7 @@ func (s *Store) Superseded(ctx context.Context, err error, term uint64) bool {
 	return err == nil && !current
 }
 
+// found reports whether a query has returned a row.
 func found(row interface{ Scan(...any) error }) (bool, error) {
 	var one int
 	err := row.Scan(&one)

@@ -50,6 +50,7 @@ func (c *Contender) grant(got core.AcquireResult, sweepErr error) *Grant {
 	if c.pin.Pinned { // SQLite has one writer, so a reserved connection would not help
 		c.shareConn(g)
 	}
+
 	g.renewer, _ = renewers.join(renewerKey{g.pool, g.shared}, func() (*renewer, error) { return newRenewer(), nil })
 	return g
 }
@@ -72,6 +73,7 @@ func (c *Contender) shareConn(g *Grant) {
 		c.pin.reserve()
 		return &renewalConn{pin: c.pin, release: release}, nil
 	})
+
 	switch {
 	case g.shared == nil:
 		c.pin.returnToPool()
@@ -88,9 +90,9 @@ type renewerKey struct {
 	conn *renewalConn
 }
 
-// yieldToRenewals waits, for at most baseTTL, while the renewals of the pool are behind. A burst of
+// awaitLateRenewals waits, for at most baseTTL, while the renewals of the pool are behind. A burst of
 // acquisitions could otherwise saturate the database and cost the held mutexes their leases.
-func (c *Contender) yieldToRenewals(ctx context.Context) {
+func (c *Contender) awaitLateRenewals(ctx context.Context) {
 	w := renewers.get(renewerKey{c.pool, renewalConns.get(c.pool)})
 	for end := time.Now().Add(baseTTL); w != nil && w.behind() && time.Now().Before(end); {
 		if backoff.Sleep(ctx, maxLag/10) != nil {
@@ -124,11 +126,13 @@ func (g *Grant) Release(ctx context.Context) error {
 // Close gives up the grant's share of the renewer and of the reserved connection. Call it once.
 func (g *Grant) Close() {
 	g.renewer.remove(g)
+
 	idle := false
 	renewers.leave(renewerKey{g.pool, g.shared}, func() { idle = true })
 	if idle {
 		g.renewer.wait()
 	}
+
 	if g.shared == nil {
 		return
 	}

@@ -22,12 +22,14 @@ type Held struct {
 func ListHeld(ctx context.Context, db DB, d dialect.Dialect, after, find string, limit int) ([]Held, error) {
 	s := New(db, d, "", baseTTL)
 	s.Unpin()
+
 	name := map[dialect.Dialect]string{
 		dialect.Postgres: `name COLLATE "C"`, dialect.MySQL: `CAST(name AS BINARY)`, dialect.SQLite: `name`,
 	}[d]
 	pattern := mutexPrefix + "%" + strings.NewReplacer("!", "!!", "%", "!%", "_", "!_").Replace(find) + "%"
 	q := s.bind(`SELECT name, term, holder FROM nines_lease_beats WHERE name LIKE ? ESCAPE '!' AND ` + name +
 		`>? AND holder LIKE '%/%' AND expires_us>=` + s.now() + ` ORDER BY ` + name + ` LIMIT ?`)
+
 	return withConn(ctx, s.pin, func(c *connbudget.Conn) (all []Held, err error) {
 		err = connbudget.Query(ctx, c, q, []any{pattern, mutexPrefix + after, limit}, func(rows *sql.Rows) error {
 			var h Held

@@ -73,6 +73,7 @@ func (l *Lock) statements() lockSQL {
 			session: `SELECT ` + l.Store.identity() + `, pg_backend_pid()`,
 		}
 	}
+
 	// MySQL lock names are global to the server and have at most 64 bytes. The wait has a timeout
 	// because the server would keep waiting for a client that has disconnected.
 	const name = `CONCAT('nines.',?,'.',?)`
@@ -97,6 +98,7 @@ func (l *Lock) keys(ctx context.Context, c *connbudget.Conn, term uint64) ([]any
 		fips140.WithoutEnforcement(func() { sum = md5.Sum(name) }) // it only shortens the name
 		return []any{fmt.Sprintf("%x", sum), term}, err
 	}
+
 	h := fnv.New32a()
 	h.Write([]byte("nines.lease." + l.Store.Name))
 	return []any{int32(h.Sum32()), int32(term % (1 << 31))}, nil
@@ -118,6 +120,7 @@ func (l *Lock) dedicatedSession(ctx context.Context, c *connbudget.Conn) (string
 	first := ""
 	leaseCtx, cancel := context.WithTimeout(ctx, l.Store.Timeout(max(2*time.Second, 2*l.Store.TTL/3)))
 	defer cancel()
+
 	for range 3 {
 		lockSession, err := l.session(ctx, c)
 		if err != nil {
@@ -127,6 +130,7 @@ func (l *Lock) dedicatedSession(ctx context.Context, c *connbudget.Conn) (string
 		if err != nil {
 			return "", err
 		}
+
 		if first == "" {
 			first = lockSession
 		}
@@ -153,6 +157,7 @@ func queryBool(ctx context.Context, c *connbudget.Conn, query string, args ...an
 func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session string), onPoolReplaced func()) error {
 	defer l.pin.Discard()
 	gen := connbudget.Generation(l.Store.DB)
+
 	short, cancel := context.WithTimeout(ctx, l.Store.Timeout(max(lockSetupTimeout, l.Store.TTL)))
 	defer cancel()
 	session, err := withConn(short, &l.pin, func(c *connbudget.Conn) (string, error) {
@@ -161,6 +166,7 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 		if err != nil {
 			return "", err
 		}
+
 		keys, err := l.keys(ctx, c, term)
 		if err != nil {
 			return "", err
@@ -174,6 +180,7 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 	if err != nil {
 		return err
 	}
+
 	l.pin.setKeepOldPool(true)
 	defer l.pin.setKeepOldPool(false)
 	onTaken(session)
@@ -264,6 +271,7 @@ func (l *Lock) wait(ctx context.Context, c *connbudget.Conn, term uint64, sessio
 			return errors.Join(err, errRecentStart)
 		}
 	}
+
 	keys, err := l.keys(ctx, c, term)
 	if err != nil {
 		return err
@@ -278,11 +286,15 @@ func (l *Lock) wait(ctx context.Context, c *connbudget.Conn, term uint64, sessio
 	if err != nil {
 		return err
 	}
+
 	for got := false; !got; {
 		if got, err = l.waitBriefly(ctx, c, keys); err != nil {
 			return err
 		}
 	}
+
+	// The result does not count if the session of c has changed meanwhile, as it can behind a pooler
+	// that dedicatedSession has missed.
 	ok, err := queryBool(ctx, c, stmts.unlock, keys...)
 	if err != nil {
 		return err

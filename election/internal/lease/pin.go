@@ -39,6 +39,7 @@ func withConn[T any](ctx context.Context, p *Pin, fn func(c *connbudget.Conn) (T
 	return v, err
 }
 
+// do runs fn on the connection of p, and then keeps that connection or gives it up.
 func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err error) {
 	p.mu.Lock()
 	if share := p.share; share != nil && !p.closed {
@@ -46,12 +47,14 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 		return share.Do(ctx, fn)
 	}
 	defer p.mu.Unlock()
+
 	if err := ctx.Err(); err != nil { // the connection is still good
 		return err
 	}
 	if p.closed {
 		return sql.ErrConnDone
 	}
+
 	call := func(c *connbudget.Conn) error {
 		c.NoPark = p.session
 		if p.reserved {
@@ -59,6 +62,7 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 		}
 		return fn(c)
 	}
+
 	c := p.conn
 	p.conn = nil
 	if c != nil && c.Replaced() && !p.keepOldPool {
@@ -108,6 +112,7 @@ func (p *Pin) try(ctx context.Context, call func(*connbudget.Conn) error) (c *co
 	if p.returned.Load() == nil {
 		c, err = p.pool.Try(ctx, call)
 	}
+
 	if c != nil || p.returned.Load() == nil {
 		return c, err
 	}
@@ -128,9 +133,11 @@ func (p *Pin) adopt(c *connbudget.Conn) {
 		c.Release()
 		return
 	}
+
 	if interrupt := p.interrupt.Load(); interrupt != nil {
 		(*interrupt)()
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.returned.CompareAndSwap(c, nil) {

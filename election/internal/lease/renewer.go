@@ -63,8 +63,8 @@ type renewal struct {
 	validFrom core.Now // when the last accepted write was sent; only the goroutine uses it
 }
 
-// interval is at most a second, because releases that cannot read the holder's TTL take over after
-// baseTTL.
+// interval returns the time between renewals. It is at most a second, because versions of the
+// library that cannot read the holder's TTL take over after baseTTL.
 func (r *renewal) interval() time.Duration { return min(r.Store.TTL, baseTTL) / 3 }
 
 // release is a call of Grant.Release that waits for its result.
@@ -116,6 +116,7 @@ func (w *renewer) release(ctx context.Context, g *Grant) error {
 		w.releases = append(w.releases, r)
 		w.wakeLocked()
 		w.mu.Unlock()
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -124,12 +125,14 @@ func (w *renewer) release(ctx context.Context, g *Grant) error {
 				return err
 			}
 		}
+
 		if err := backoff.Sleep(ctx, lockedRetry); err != nil {
 			return fmt.Errorf("%w: %w", errRowLocked, err)
 		}
 	}
 }
 
+// wakeLocked starts the goroutine, or makes it look for work again.
 func (w *renewer) wakeLocked() {
 	if !w.running {
 		w.running = true
@@ -141,12 +144,15 @@ func (w *renewer) wakeLocked() {
 	}
 }
 
+// run sends batches until there is neither a grant to renew nor one to release.
 func (w *renewer) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		w.renewBatch(w.takeRenewals(time.Now()))
 		w.releaseBatch(w.takeReleases())
+
 		w.mu.Lock()
 		wait := time.Until(w.nextDue)
 		if len(w.releases) > 0 {
@@ -157,6 +163,7 @@ func (w *renewer) run() {
 			return
 		}
 		w.mu.Unlock()
+
 		timer.Reset(wait)
 		select {
 		case <-timer.C:
@@ -172,6 +179,9 @@ func (w *renewer) takeRenewals(now time.Time) (batch []*renewal) {
 	if now.Before(w.nextDue) {
 		return nil
 	}
+
+	// nextDue is only a lower bound, so this pass computes it again. The batch also takes the
+	// renewals that are nearly due, but is sent only if one is due now.
 	w.nextDue = now.Add(baseTTL)
 	for g, r := range w.renewals {
 		if r.ctx.Err() != nil {
@@ -188,10 +198,12 @@ func (w *renewer) takeRenewals(now time.Time) (batch []*renewal) {
 	if now.Before(w.nextDue) {
 		return nil
 	}
+
 	slices.SortFunc(batch, func(a, b *renewal) int { return a.due.Compare(b.due) })
 	return batch[:min(len(batch), w.batchSize)]
 }
 
+// takeReleases removes the next batch from the queue, and returns those whose callers still wait.
 func (w *renewer) takeReleases() []*release {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -211,6 +223,7 @@ func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) 
 		others--
 	}
 	w.mu.Unlock()
+
 	single := others == 0 || w.batchSize == 1
 	if single { // A wait for this row must not hold back the mutexes that are acquired later.
 		ctx = connbudget.WithTask(ctx, first.Store.Name)
@@ -224,11 +237,14 @@ func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) 
 	return results, err
 }
 
+// renewBatch renews the leases that are still valid, reports the results, and schedules the next
+// renewal of each.
 func (w *renewer) renewBatch(batch []*renewal) {
 	batch = slices.DeleteFunc(batch, func(r *renewal) bool { return !r.valid() })
 	if len(batch) == 0 {
 		return
 	}
+
 	began := time.Now()
 	first := batch[0]
 	grants, sent := make([]*Grant, len(batch)), make([]core.Now, len(batch))
@@ -250,12 +266,14 @@ func (w *renewer) renewBatch(batch []*renewal) {
 		}
 		return // the batch is still the most urgent, and is retried at once on a new connection
 	}
+
 	for i, result := range results {
 		if result != skipped {
 			batch[i].validFrom = sent[i]
 			batch[i].report(sent[i], result == written)
 		}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
@@ -267,6 +285,7 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	}
 }
 
+// releaseBatch frees the mutexes, and sends each caller its result.
 func (w *renewer) releaseBatch(batch []*release) {
 	if len(batch) == 0 {
 		return

@@ -21,7 +21,7 @@ func TestAcquisitionsYieldToLateRenewals(t *testing.T) {
 		}
 		waited := func() time.Duration {
 			began := time.Now()
-			c.yieldToRenewals(t.Context())
+			c.awaitLateRenewals(t.Context())
 			return time.Since(began).Round(100 * time.Millisecond)
 		}
 		setDue(-time.Second)

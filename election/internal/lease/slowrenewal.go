@@ -21,8 +21,9 @@ func (w *renewer) noteAttempt(took time.Duration, err error) {
 	}
 }
 
-// renewalTimeout doubles while renewals are slow, but takes at most half of the time that any lease
-// has left. The last attempts before a lapse are thus as frequent as with a short TTL.
+// renewalTimeout returns the timeout of the next renewal. It doubles while renewals are slow, but
+// takes at most half of the time that any lease has left. The last attempts before a lapse are thus
+// as frequent as with a short TTL.
 func (w *renewer) renewalTimeout(usual time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +61,7 @@ func (w *renewer) renewalContext(ctx context.Context, usual time.Duration, batch
 		for ctx.Err() == nil {
 			select {
 			case <-w.wake:
-				overdue = time.After(w.patience(batch) - time.Since(began))
+				overdue = time.After(w.timeoutWhileOthersWait(batch) - time.Since(began))
 			case <-overdue:
 				cancel()
 			case <-ctx.Done():
@@ -74,8 +75,8 @@ func (w *renewer) renewalContext(ctx context.Context, usual time.Duration, batch
 	}
 }
 
-// patience returns how long the renewal of batch may take while other work waits.
-func (w *renewer) patience(batch []*renewal) time.Duration {
+// timeoutWhileOthersWait returns how long the renewal of batch may take while other work waits.
+func (w *renewer) timeoutWhileOthersWait(batch []*renewal) time.Duration {
 	if !slices.ContainsFunc(batch, func(r *renewal) bool { return r.ctx.Err() == nil }) {
 		return 0
 	}

@@ -6,7 +6,8 @@
 // A lease has one row in each of two tables. The row in nines_lease_terms changes only at a
 // takeover, and fenced transactions lock it. The row in nines_lease_beats changes at every write,
 // so renewals do not wait for fenced transactions. Package core defines the terms that are used
-// here, and "Leases and fencing" in docs/architecture.md states the rules.
+// here, and "Leases and fencing" in docs/architecture.md states the rules. The file
+// election/lease_design.go describes how the packages and their policies work together.
 package lease
 
 import (
@@ -110,17 +111,22 @@ type observation struct {
 // termAt returns the lowest term that can begin at a time of the database's clock.
 func termAt(micros int64) uint64 { return uint64(max(micros, 0) / 1000) }
 
+// observe reads the row, and determines the run of the server that has responded.
 func (s *Store) observe(ctx context.Context) (observation, error) {
 	return withConn(ctx, s.pin, func(c *connbudget.Conn) (observation, error) {
 		if share := s.pin.share; share != nil && share.Shortage() == nil && c.Number > s.probedConn.Load() {
 			s.probedConn.Store(c.Number)
 			s.noWAL.Store(false) // it may be another server
 		}
+
+		// Some servers refuse the WAL functions in identity. Read again without them, and keep
+		// leaving them out if that works.
 		row, err := s.readOrCreateRow(ctx, c)
 		if unavailable(err) && !s.noWAL.Swap(true) {
 			row, err = s.readOrCreateRow(ctx, c)
 			s.noWAL.Store(err == nil)
 		}
+
 		if err == nil {
 			row.Conn, row.JustRestarted, err = s.serverRun(ctx, c)
 		}
@@ -130,12 +136,13 @@ func (s *Store) observe(ctx context.Context) (observation, error) {
 
 // serverRun returns Row.Conn and Row.JustRestarted. run changes when a MySQL server restarts, which
 // its identity does not show. A restart matters only while a grant of the previous run can still be
-// valid, so run changes when a new connection finds the server fresh. A mutex
+// valid, so run changes when a new connection finds the server fresh. A mutex, which has a stamp,
 // borrows a connection for each reading, so its run changes only together with fresh.
 func (s *Store) serverRun(ctx context.Context, c *connbudget.Conn) (run uint64, fresh bool, err error) {
 	if s.Dialect != dialect.MySQL {
 		return 0, false, nil
 	}
+
 	if n := c.Number; n > s.warmConn.Load() {
 		fresh, err = s.recentlyStarted(ctx, c)
 		if fresh {
@@ -144,6 +151,7 @@ func (s *Store) serverRun(ctx context.Context, c *connbudget.Conn) (run uint64, 
 			s.warmConn.Store(n)
 		}
 	}
+
 	switch {
 	case s.stamp == nil:
 		return s.freshConn.Load() + 1, fresh, err
@@ -200,6 +208,7 @@ func (s *Store) create(ctx context.Context, c *connbudget.Conn) error {
 	if id == core.Standby {
 		return errStandby
 	}
+
 	var term int64
 	if strings.HasPrefix(s.Name, mutexPrefix) {
 		q := s.bind(`SELECT term, server FROM nines_lease_beats WHERE name=?`)
@@ -208,6 +217,7 @@ func (s *Store) create(ctx context.Context, c *connbudget.Conn) error {
 			return err
 		}
 	}
+
 	return s.inTx(ctx, c, func() error {
 		if n, err := s.insertBeat(ctx, c, s.Name, term, id); n == 0 {
 			return err
@@ -220,6 +230,7 @@ func (s *Store) create(ctx context.Context, c *connbudget.Conn) error {
 
 var errStandby = errors.New("the database takes no writes: it is a standby")
 
+// insertBeat inserts a released row into nines_lease_beats. It returns 0 if the row exists.
 func (s *Store) insertBeat(ctx context.Context, c *connbudget.Conn, name string, term int64, server string) (int64, error) {
 	return affected(c.ExecContext(ctx, s.bind(s.ignoreDup(`INSERT INTO nines_lease_beats
 		(name, term, holder, beat, server, lock_session, expires_us) VALUES (?, ?, '', 0, ?, '', 0)`)),
@@ -267,17 +278,21 @@ func (s *Store) attempt(ctx context.Context, a core.Acquire, clock func() core.N
 	return got, err
 }
 
+// acquire runs the transaction of an acquisition on c. It locks the beat's row and compares it with
+// the observation, and then writes the new term to both tables.
 func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
 	o := a.Row
 	holder := a.Holder
 	got := AcquireResult{Outcome: core.Failed}
 	sent := false
 	var unblockErr error
+
 	err := s.inTxTrackingCommit(ctx, c, func() error {
 		if a.Escalate && s.Dialect != dialect.SQLite {
 			stop := s.escalate(ctx, c)
 			defer func() { unblockErr = stop() }()
 		}
+
 		var row core.Row
 		var us int64
 		q := s.bind(`SELECT term, holder, beat, ` + s.identity() + `, ` + s.now() +
@@ -288,6 +303,8 @@ func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire,
 		if row.Term != o.Term || row.Holder != o.Holder || row.Beat != o.Beat || row.Identity != o.Identity {
 			return errRowChanged
 		}
+
+		// This update waits for the fenced transactions of the old term, which lock the row.
 		got.Identity = row.Identity
 		got.Term = max(o.Term+1, termAt(us))
 		n, err := affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_terms SET term=?, holder=? WHERE name=? AND term=?`),
@@ -298,6 +315,8 @@ func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire,
 		if n != 1 {
 			return errRowChanged
 		}
+
+		// The validity counts from here, so that wait does not use it up.
 		got.Sent = clock()
 		stamp := ""
 		if s.stamp != nil {
@@ -312,6 +331,7 @@ func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire,
 		}
 		return err
 	}, &sent)
+
 	switch {
 	case err == nil:
 		got.Outcome = core.Granted
@@ -345,6 +365,7 @@ func (s *Store) renew(ctx context.Context, c *connbudget.Conn, term uint64, hold
 	set := `UPDATE nines_lease_beats SET beat=` + s.nextBeat() + `, server=` + s.identity() +
 		`, lock_session=?, expires_us=` + s.now() + `+? WHERE name=? AND holder=? AND term=?`
 	args := []any{lock, s.TTL.Microseconds(), s.Name, holder, term}
+
 	if s.Dialect != dialect.MySQL {
 		err := c.QueryRowContext(ctx, s.bind(set+` RETURNING server`), args...).Scan(&identity)
 		if errors.Is(err, sql.ErrNoRows) {
@@ -352,6 +373,7 @@ func (s *Store) renew(ctx context.Context, c *connbudget.Conn, term uint64, hold
 		}
 		return identity, err
 	}
+
 	res, err := c.ExecContext(ctx, set, args...)
 	if err != nil {
 		return "", err
@@ -360,6 +382,7 @@ func (s *Store) renew(ctx context.Context, c *connbudget.Conn, term uint64, hold
 	if err != nil || beat == 0 {
 		return "", err
 	}
+
 	err = c.QueryRowContext(ctx, `SELECT `+s.identity()).Scan(&identity)
 	return identity, err
 }
@@ -432,6 +455,7 @@ func (s *Store) inTxTrackingCommit(ctx context.Context, c *connbudget.Conn, fn f
 			})
 		}
 	}
+
 	if err == nil {
 		err = fn()
 	}

@@ -31,6 +31,7 @@ func (s *Store) sweep(ctx context.Context, server string) error {
 		if floor == 0 || err != nil {
 			return none, err
 		}
+
 		unused, err := s.unused(ctx, c, floor)
 		if len(unused) == 0 || err != nil {
 			return none, err
@@ -52,9 +53,12 @@ func (s *Store) beginSweep(ctx context.Context, c *connbudget.Conn, server strin
 			return err
 		})
 	}
+
 	if err != nil || (last == server && now < due) {
 		return 0, err
 	}
+
+	// The comparison of the beat lets only one of several contenders sweep.
 	floor = max(floor, now/1000-sweepInterval.Milliseconds())
 	err = s.inTx(ctx, c, func() error {
 		n, err := affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats
@@ -76,6 +80,7 @@ func (s *Store) unused(ctx context.Context, c *connbudget.Conn, floor int64) (ma
 		FROM nines_lease_beats WHERE substr(name,1,?)=? AND name<>? AND term<=? AND beat>0
 		AND (holder='' OR lock_session<>'') AND expires_us<` + s.now() + ` LIMIT ?`)
 	args := []any{len(mutexPrefix), mutexPrefix, s.Name, floor, sweepBatch}
+
 	unused := map[string]observation{}
 	err := connbudget.Query(ctx, c, query, args, func(rows *sql.Rows) error {
 		name := ""
@@ -110,6 +115,7 @@ func (s *Store) deleteUnused(ctx context.Context, c *connbudget.Conn, unused map
 		}
 	}
 
+	// There may be more rows than one batch, so the next sweep is due at once.
 	if len(unused) == sweepBatch {
 		_, err = c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET expires_us=0 WHERE name=?`), sweptRow)
 	}

@@ -39,7 +39,8 @@ func (s *Store) TimeReads(key any) (stop func()) {
 	}
 }
 
-// SlowTimeout returns the time that n reads take, at most limit, but at least usual.
+// SlowTimeout returns the time that n reads take, at most limit, but at least usual. Without
+// TimeReads it returns usual.
 func (s *Store) SlowTimeout(n int64, usual, limit time.Duration) time.Duration {
 	if s.reads == nil {
 		return usual
@@ -47,7 +48,8 @@ func (s *Store) SlowTimeout(n int64, usual, limit time.Duration) time.Duration {
 	return max(usual, min(time.Duration(n*s.reads.last.Load()), limit))
 }
 
-// timedObserve calls observe, and updates the readTime.
+// timedObserve calls observe, and updates the readTime. After a timeout, the time is unknown until
+// measure or a later read gets a response.
 func (s *Store) timedObserve(ctx context.Context) (observation, error) {
 	t := s.reads
 	if t == nil || s.TTL <= baseTTL {
@@ -68,8 +70,8 @@ func (s *Store) timedObserve(ctx context.Context) (observation, error) {
 	return o, err
 }
 
-// measure tells a slow database from a silent one, with one statement that waits beside the retries.
-// It leaves them a connection.
+// measure distinguishes a slow database from a silent one, with one statement that waits beside the
+// retries. It does nothing unless that leaves them a connection.
 func (t *readTime) measure(ctx context.Context, pool connbudget.Pool, limit time.Duration) {
 	if size := connbudget.Size(pool.DB); size > 0 && size-pool.Stats().InUse < 2 {
 		return

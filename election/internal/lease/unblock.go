@@ -37,6 +37,7 @@ func (s *Store) endBlockers(ctx context.Context, c *connbudget.Conn, pid int64) 
 			AND EXISTS (SELECT FROM pg_locks WHERE pid=$1 AND relation='nines_lease_beats'::regclass AND mode='RowShareLock')`, int32(pid))
 		return err
 	}
+
 	ids, err := blockers(ctx, c, pid)
 	if err != nil {
 		return err
@@ -58,6 +59,7 @@ func blockers(ctx context.Context, c *connbudget.Conn, pid int64) (ids []int64, 
 		ids = append(ids, 0)
 		return rows.Scan(&ids[len(ids)-1])
 	}
+
 	const unknownTable = 1109
 	privilege := "PROCESS"
 	err = connbudget.Query(ctx, c, `SELECT DISTINCT b.trx_mysql_thread_id
@@ -74,6 +76,7 @@ func blockers(ctx context.Context, c *connbudget.Conn, pid int64) (ids []int64, 
 			JOIN performance_schema.threads r ON r.thread_id=w.requesting_thread_id
 			WHERE r.processlist_id=? AND b.processlist_id<>r.processlist_id`, []any{pid}, scan)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("finding it needs the privilege %s: %w", privilege, err)
 	}
@@ -110,6 +113,7 @@ func (s *Store) escalate(ctx context.Context, c *connbudget.Conn) (stop func() e
 	if err := c.QueryRowContext(ctx, q).Scan(&pid); err != nil {
 		return func() error { return err }
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var last atomic.Pointer[error]
 	last.Store(new(error))
@@ -121,6 +125,7 @@ func (s *Store) escalate(ctx context.Context, c *connbudget.Conn) (stop func() e
 			}
 		}
 	})
+
 	return func() error {
 		cancel()
 		wg.Wait()
@@ -136,6 +141,7 @@ func (s *Store) Advice(ctx context.Context) string {
 	if s.Dialect != dialect.MySQL {
 		return ""
 	}
+
 	seconds, err := withConn(ctx, s.pin, func(c *connbudget.Conn) (seconds int64, err error) {
 		err = c.QueryRowContext(ctx, `SELECT @@idle_transaction_timeout`).Scan(&seconds)
 		return seconds, err

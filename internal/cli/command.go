@@ -63,9 +63,11 @@ func (p *Program) dispatch(ctx context.Context, called string, c Command, args [
 	if word == "-version" || word == "--version" {
 		word = "version"
 	}
+
 	if i := slices.IndexFunc(c.Sub, func(s Command) bool { return s.Name == word }); i >= 0 {
 		return p.dispatch(ctx, called+" "+word, c.Sub[i], args[1:])
 	}
+
 	wantsHelp := slices.Contains([]string{"help", "-h", "-help", "--help"}, word)
 	switch {
 	case c.Run != nil && (len(c.Sub) == 0 || word == "" || (strings.HasPrefix(word, "-") && !wantsHelp)):
@@ -80,6 +82,7 @@ func (p *Program) dispatch(ctx context.Context, called string, c Command, args [
 		}
 		fmt.Fprintln(os.Stderr)
 	}
+
 	p.usage(os.Stderr, called, c)
 	return ExitUsage
 }
@@ -91,8 +94,10 @@ func names(list []Command) (names []string) {
 	return names
 }
 
+// usage lists the subcommands of c, and unless p is Legacy also theirs.
 func (p *Program) usage(w io.Writer, called string, c Command) {
 	fmt.Fprintf(w, "usage: %s COMMAND [flags]\n\n", called)
+
 	var listed []Command
 	for _, s := range c.Sub {
 		listed = append(listed, s)
@@ -103,6 +108,7 @@ func (p *Program) usage(w io.Writer, called string, c Command) {
 			listed = append(listed, Command{Name: s.Name + " " + action.Name, Summary: action.Summary})
 		}
 	}
+
 	width := 9
 	for _, s := range listed {
 		width = max(width, len(s.Name))
@@ -110,6 +116,7 @@ func (p *Program) usage(w io.Writer, called string, c Command) {
 	for _, s := range listed {
 		fmt.Fprintf(w, "  %-*s %s\n", width, s.Name, s.Summary)
 	}
+
 	if c.Run != nil {
 		fmt.Fprintf(w, "\n%s alone: %s\n", called, c.Summary)
 	}
@@ -117,11 +124,12 @@ func (p *Program) usage(w io.Writer, called string, c Command) {
 }
 
 // Parse reads flags and other arguments, in any order. takes names the arguments: "NAME" must be
-// there, "[NAME]" may be, "FILE…" is one or more. It reports false with the exit status when that
-// is all.
+// there, "[NAME]" may be, "FILE…" is one or more. If it has printed the help or an error, ok is
+// false and the command should exit with code.
 func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (rest []string, code int, ok bool) {
 	called := p.Name + " " + flags.Name()
-	flags.SetOutput(io.Discard) // it would say the same with less help
+	flags.SetOutput(io.Discard) // The errors below say the same, and suggest a correction.
+
 	for {
 		err := flags.Parse(args)
 		if errors.Is(err, flag.ErrHelp) {
@@ -130,6 +138,7 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 			flags.PrintDefaults()
 			return nil, ExitDone, false
 		}
+
 		if err != nil {
 			text := err.Error()
 			if name, unknown := strings.CutPrefix(text, "flag provided but not defined: -"); unknown {
@@ -142,12 +151,15 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 			fmt.Fprintf(os.Stderr, "%s: %s (%s -h shows them)\n", called, text, called)
 			return nil, ExitUsage, false
 		}
+
+		// Package flag stops at the first argument that is not a flag, so parsing resumes after it.
 		args = flags.Args()
 		if len(args) == 0 {
 			break
 		}
 		rest, args = append(rest, args[0]), args[1:]
 	}
+
 	least := 0
 	most := len(takes)
 	for _, t := range takes {
@@ -158,6 +170,7 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 			most = len(rest)
 		}
 	}
+
 	switch {
 	case len(rest) > most:
 		fmt.Fprintf(os.Stderr, "%s takes no argument %q: see %s -h\n", called, rest[most], called)
@@ -169,7 +182,8 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 	return nil, ExitUsage, false
 }
 
-// Complain writes each fault on a line of its own.
+// Complain writes each line of err to the standard error, after the program's name. It returns
+// ExitFailed.
 func (p *Program) Complain(err error) int {
 	lines := slices.DeleteFunc(strings.Split(err.Error(), "\n"), func(l string) bool { return strings.TrimSpace(l) == "" })
 	for _, line := range lines {

@@ -7,7 +7,8 @@ import (
 	"github.com/nines-go/nines/cluster/console"
 )
 
-// idSuffix is how many characters of an ID tell namesakes apart. An ID ends with random ones.
+// idSuffix is how many characters of an ID distinguish namesakes, which are nodes with the same
+// name. An ID ends with random ones.
 const idSuffix = 4
 
 func isDown(n console.NodeStatus) bool {
@@ -39,6 +40,7 @@ func (p *Program) label(doc console.Status, n console.NodeStatus) string {
 	if p.Legacy || n.Name == "" {
 		return label
 	}
+
 	for _, other := range doc.Nodes {
 		switch {
 		case other.ID == n.ID || other.Name != n.Name || (other.State == "left" && !isDown(n)):

@@ -53,6 +53,7 @@ func At(t time.Time) string {
 	return t.Local().Format(time.DateTime)
 }
 
+// terminal returns a writer that escapes control characters, or w itself if p is Legacy.
 func (p *Program) terminal(w io.Writer) io.Writer {
 	if p.Legacy {
 		return w
@@ -73,6 +74,7 @@ func (e escaper) Write(text []byte) (int, error) {
 			b.WriteRune(r)
 		}
 	}
+
 	_, err := io.WriteString(e.w, b.String())
 	return len(text), err
 }
@@ -93,12 +95,14 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 	if _, code, ok := p.Parse(flags, args); !ok {
 		return code
 	}
+
 	var doc console.Status
 	text, err := c.Request(ctx, "status.json", nil, &doc)
 	if err != nil {
 		p.Complain(err)
 		return ExitUnreachable
 	}
+
 	alive := 0
 	note := ""
 	for _, n := range doc.Nodes {
@@ -108,14 +112,17 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 			alive++
 		}
 	}
+
 	code, known := map[string]int{"green": 0, "amber": 1, "red": 2}[doc.Verdict.Level]
 	if !known || alive < *expect {
 		code = 2
 	}
+
 	if *asJSON {
 		fmt.Fprintln(out, strings.TrimSpace(string(text)))
 		return code
 	}
+
 	fmt.Fprintf(out, "%s: %s\n", strings.ToUpper(doc.Verdict.Level), oneLine(doc.Verdict.Text))
 	if alive < *expect {
 		fmt.Fprintf(out, "RED: %d servers are alive and %d are expected%s: start the others\n", alive, *expect, note)
@@ -125,8 +132,9 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 	return code
 }
 
-// nodeRows is a table of the servers, its head first. Scripts depend on these columns and on plain
-// names, so in a pipe or a file, the marks of namesakes and workers follow in further columns.
+// nodeRows returns a table of the servers, with its headings in the first row. Scripts depend on
+// these columns and on plain names, so in a pipe or a file, the marks of namesakes and workers
+// follow in further columns.
 func (p *Program) nodeRows(doc console.Status) [][]any {
 	extra := [][]any{{"NODE", "ROLE"}}
 	rows := [][]any{{"NAME", "ADDRESS", "STATE", "LEADER", "VERSION", "CONFIG", "SOCKETS", "UPTIME", "REASON"}}
@@ -135,6 +143,7 @@ func (p *Program) nodeRows(doc console.Status) [][]any {
 		var settings struct{ Hash string }
 		var hub struct{ Conns int }
 		var leads, hash, conns, uptime string
+
 		if n.Stats("leader", &election) && election.State.Leading {
 			leads = "leader"
 		}
@@ -147,7 +156,9 @@ func (p *Program) nodeRows(doc console.Status) [][]any {
 		if n.State == "alive" && !n.Started.IsZero() {
 			uptime = time.Since(n.Started).Round(time.Second).String()
 		}
+
 		rows = append(rows, []any{n.Name, n.Addr, n.State, leads, n.Version, hash, conns, uptime, problems(n)})
+
 		var label, role string
 		if unique := p.label(doc, n); unique != n.Name {
 			label = unique
@@ -157,6 +168,7 @@ func (p *Program) nodeRows(doc console.Status) [][]any {
 		}
 		extra = append(extra, []any{label, role})
 	}
+
 	switch {
 	case p.Legacy:
 	case p.interactive:
@@ -211,6 +223,7 @@ func (p *Program) printPausedQueues(out io.Writer, doc console.Status) {
 		AsOf   time.Time `json:"as_of"`
 		Queues map[string]struct{ Paused bool }
 	}
+
 	var latest jobStats
 	for _, n := range doc.Nodes {
 		var stats jobStats
@@ -218,6 +231,7 @@ func (p *Program) printPausedQueues(out io.Writer, doc console.Status) {
 			latest = stats
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(latest.Queues)) {
 		switch {
 		case !latest.Queues[name].Paused:
@@ -239,7 +253,8 @@ type cardReport struct {
 	Stats json.RawMessage `json:"stats,omitempty"`
 }
 
-// Table prints one card of all servers: as JSON, or as the rows that a server is worth.
+// Table is a command that prints one card of all servers, as JSON or as a table. head has the
+// headings, and rows returns the rows of one server.
 func (p *Program) Table(ctx context.Context, args []string, out io.Writer, name, card string, head []any, rows func(doc console.Status, n console.NodeStatus) [][]any) int {
 	return p.report(ctx, args, out, name, card, func(doc console.Status) {
 		all := [][]any{head}
@@ -250,6 +265,7 @@ func (p *Program) Table(ctx context.Context, args []string, out io.Writer, name,
 				p.Complain(fmt.Errorf("%s did not respond: %s", p.label(doc, n), oneLine(cmp.Or(n.Error, "its state is "+n.State))))
 			}
 		}
+
 		PrintTable(out, all)
 		if card == "jobs" {
 			p.printPausedQueues(out, doc)
@@ -265,10 +281,12 @@ func (p *Program) report(ctx context.Context, args []string, out io.Writer, name
 	if _, code, ok := p.Parse(flags, args); !ok {
 		return code
 	}
+
 	doc, err := c.Status(ctx)
 	if err != nil {
 		return p.Failed(err)
 	}
+
 	if *asJSON {
 		list := []cardReport{}
 		for _, n := range doc.Nodes {
@@ -285,6 +303,7 @@ func (p *Program) report(ctx context.Context, args []string, out io.Writer, name
 		WriteJSON(out, list)
 		return ExitDone
 	}
+
 	printText(doc)
 	return ExitDone
 }
@@ -307,10 +326,12 @@ func (p *Program) Schedules(ctx context.Context, args []string, out io.Writer) i
 				LastState  string `json:"last_state"`
 			}
 		}
+
 		if !first || !n.Stats("jobs", &stats) {
 			return nil
 		}
 		first = false // all nodes report the same schedules
+
 		for _, s := range stats.Schedules {
 			next := At(s.Next)
 			switch {

@@ -21,7 +21,8 @@ const (
 type history struct {
 	readySince map[string]time.Time // by ID, so a process that restarts begins again
 
-	// Nodes that cannot lead take turns, and a status between two attempts shows no error.
+	// The leadership passes between nodes that cannot lead, and a status between two attempts shows
+	// no error. An error is therefore kept for the time of -stable.
 	leaderErr   error
 	leaderErrAt time.Time
 
@@ -66,7 +67,8 @@ func (g *goal) observePreparations(doc console.Status, now time.Time) {
 	if g.preparing == nil {
 		g.preparing = map[string]preparation{}
 	}
-	// The next leader may have no console.
+
+	// The next leader may have no console and so never report, which is why an entry expires.
 	maps.DeleteFunc(g.preparing, func(_ string, p preparation) bool { return now.Sub(p.at) >= g.stable })
 
 	for _, n := range doc.Nodes {
@@ -111,6 +113,7 @@ func (g *goal) checkLeaders(doc console.Status) error {
 	return nil
 }
 
+// lacksLeader reports whether card is that of an election without a working leader.
 func lacksLeader(card console.CardStatus) bool {
 	return strings.Contains(card.Error, nobodyLeads) || strings.Contains(card.Error, cannotPrepare)
 }

@@ -57,10 +57,12 @@ func Call[T any](ctx context.Context, t *Target, fn func(*console.Client, contex
 	if err != nil {
 		return result, err
 	}
+
 	url = cmp.Or(t.URL, url)
 	if !strings.Contains(url, "://") {
 		url = "http://" + url
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
 	result, err = fn(&console.Client{URL: strings.TrimSuffix(url, "/") + t.program.Path, Token: cmp.Or(t.Token, token)}, ctx)
@@ -68,6 +70,7 @@ func Call[T any](ctx context.Context, t *Target, fn func(*console.Client, contex
 	if responded && !t.program.Legacy {
 		response.Message = oneLine(response.Message)
 	}
+
 	switch {
 	case err == nil:
 	case responded && response.StatusCode == http.StatusUnauthorized:
@@ -93,6 +96,7 @@ func (t *Target) Request(ctx context.Context, route string, body, v any) ([]byte
 		if err != nil {
 			return nil, err
 		}
+
 		err = json.Unmarshal(text, v)
 		if doc, ok := v.(*console.Status); !t.program.Legacy && (err != nil || (ok && doc.Schema == 0)) {
 			return nil, errors.New("the response is not from a console")
@@ -134,11 +138,13 @@ func (t *Target) Act(ctx context.Context, out io.Writer, action console.ActionRe
 	if err != nil {
 		return t.program.Failed(err)
 	}
+
 	if action.Node != "" {
 		if action.Node, err = t.program.findNode(doc, action.Node); err != nil {
 			return t.program.Failed(err)
 		}
 	}
+
 	results, err := Call(ctx, t, func(c *console.Client, ctx context.Context) (map[string]string, error) {
 		return c.Act(ctx, action)
 	})
@@ -161,6 +167,7 @@ func (p *Program) findNode(doc console.Status, node string) (string, error) {
 			}
 		}
 	}
+
 	switch {
 	case id == "":
 		return "", fmt.Errorf("there is no server %q: %s", node, p.suggest(node, slices.Sorted(maps.Values(p.labels(doc)))))
@@ -191,6 +198,7 @@ func (t *Target) printResults(out io.Writer, doc console.Status, results map[str
 			fmt.Fprintln(out, cmp.Or(names[id], id)+":", cmp.Or(results[id], "done"))
 		}
 	}
+
 	if t.JSON {
 		WriteJSON(out, map[string]any{"results": results})
 	}
@@ -205,10 +213,12 @@ func (p *Program) Forget(ctx context.Context, args []string, out io.Writer) int 
 	if !ok {
 		return code
 	}
+
 	doc, err := c.Status(ctx)
 	if err != nil {
 		return p.Failed(err)
 	}
+
 	down := map[string]string{} // by name and by ID
 	for _, n := range doc.Nodes {
 		if n.State == "dead" || n.State == "failed" {
@@ -218,10 +228,12 @@ func (p *Program) Forget(ctx context.Context, args []string, out io.Writer) int 
 			}
 		}
 	}
+
 	id, ok := down[rest[0]]
 	if !ok {
 		return p.Failed(fmt.Errorf("no server %q is down: %s", rest[0], p.suggest(rest[0], slices.Sorted(maps.Keys(down)))))
 	}
+
 	results, err := Call(ctx, c, func(c *console.Client, ctx context.Context) (map[string]string, error) {
 		return c.Forget(ctx, id)
 	})
@@ -239,15 +251,19 @@ func (p *Program) Bundle(ctx context.Context, args []string, out io.Writer) int 
 	if _, code, ok := p.Parse(flags, args); !ok {
 		return code
 	}
+
 	if !p.Legacy { // a failed POST would not show that the URL is wrong
 		if _, err := c.Status(ctx); err != nil {
 			return p.Failed(err)
 		}
 	}
+
 	text, err := Call(ctx, c, (*console.Client).Bundle)
 	if err != nil {
 		return p.Failed(err)
 	}
+
+	// Write a temporary file and rename it, so that a failure leaves no partial bundle.
 	name := cmp.Or(*path, p.Name+"-bundle-"+time.Now().UTC().Format("20060102-150405")+".zip")
 	f, err := os.CreateTemp(filepath.Dir(name), ".bundle-")
 	if err != nil {
@@ -264,6 +280,7 @@ func (p *Program) Bundle(ctx context.Context, args []string, out io.Writer) int 
 	if err != nil {
 		return p.Failed(fmt.Errorf("-o %q cannot be written: %w", name, err))
 	}
+
 	if c.JSON {
 		WriteJSON(out, map[string]any{"file": name, "bytes": len(text)})
 		return ExitDone

@@ -55,11 +55,13 @@ func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 	flags.DurationVar(&g.stable, "stable", 0, "count a node only after it has stayed ready for this time")
 	flags.BoolVar(&g.leader, "leader", false, "wait until each election has had a working leader for the time of -stable")
 	within := flags.Duration("within", 2*time.Minute, "fail after this time")
+
 	rest, code, ok := p.Parse(flags, args, "[NODE]")
 	if !ok {
 		return code
 	}
 	g.node = cmp.Or(rest...)
+
 	var mistake string
 	switch {
 	case g.webNodes < 1:
@@ -79,6 +81,7 @@ func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 		p.Complain(errors.New(mistake))
 		return ExitUsage
 	}
+
 	id, err := g.await(ctx, target, *within)
 	switch {
 	case err != nil:
@@ -96,6 +99,7 @@ func (p *Program) Wait(ctx context.Context, args []string, out io.Writer) int {
 func (g *goal) await(ctx context.Context, target *Target, within time.Duration) (id string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
+
 	var obstacle, outage error // from the last status, and from any later request
 	for {
 		doc, err := target.Status(ctx)
@@ -118,10 +122,12 @@ func (g *goal) await(ctx context.Context, target *Target, within time.Duration) 
 				return id, nil
 			}
 		}
+
 		if backoff.Sleep(ctx, waitInterval) != nil {
 			break
 		}
 	}
+
 	err := errors.Join(fmt.Errorf("after %v, it is not safe to replace a node", within), obstacle, outage)
 	if outage != nil {
 		err = Unreachable{err}
@@ -142,6 +148,7 @@ func (g *goal) check(doc console.Status, now time.Time) (id string, _ error) {
 		if why := g.blockedBy(doc, n); why != "" {
 			obstacles = append(obstacles, fmt.Errorf("%s %s", label, why))
 		}
+
 		if !isReady(n) {
 			why := oneLine(cmp.Or(problems(n), "its state is "+n.State))
 			unready = append(unready, fmt.Errorf("%s is not ready: %s", label, why))
@@ -152,6 +159,7 @@ func (g *goal) check(doc console.Status, now time.Time) (id string, _ error) {
 				label, age.Truncate(100*time.Millisecond), g.stable))
 			continue
 		}
+
 		if !n.Worker {
 			ready++
 		}
@@ -159,6 +167,7 @@ func (g *goal) check(doc console.Status, now time.Time) (id string, _ error) {
 			named = append(named, n.ID)
 		}
 	}
+
 	if g.leaderErr != nil {
 		obstacles = append(obstacles, g.leaderErr)
 	}
@@ -172,6 +181,7 @@ func (g *goal) check(doc console.Status, now time.Time) (id string, _ error) {
 	case len(named) > 1:
 		obstacles = append(obstacles, fmt.Errorf("several nodes are called %q: give each its own NodeName", g.node))
 	}
+
 	if len(obstacles) > 0 {
 		return "", errors.Join(append(obstacles, unready...)...)
 	}
@@ -189,6 +199,7 @@ func (g *goal) blockedBy(doc console.Status, n console.NodeStatus) string {
 		// A node without a console never reports, so it is exempt.
 		return "does not respond"
 	}
+
 	for _, card := range n.Cards {
 		var hub struct{ Settled *bool }
 		role, _, _ := strings.Cut(card.Name, " ") // a second hub is "sockets 2"

@@ -2,9 +2,9 @@
 //
 // Go has no priorities. A goroutine that a timer or a response wakes waits behind all that compute,
 // so a process with too much work sees its timeouts expire beside healthy peers and an idle
-// database. The parts use this package to tell that from a fault of the other side.
+// database. The parts use this package to distinguish that from a fault of the other side.
 //
-// The measure has no goroutine. It reads the runtime's metrics when it is asked, and needs two
+// The measure has no goroutine. It reads the runtime's metrics when it is called, and needs two
 // readings to find a delay. In the simulated time of package synctest there is never a delay.
 package cpulag
 
@@ -47,7 +47,8 @@ func Delay() time.Duration {
 		return 0
 	}
 
-	// The lock's holder may have been preempted, and would make the caller wait for its next turn.
+	// The lock's holder may have been preempted, and the caller would have to wait until it runs
+	// again. The caller takes the previous result instead.
 	if process.mu.TryLock() {
 		if now.Sub(process.readAt) >= readInterval {
 			process.readAt = now
@@ -64,6 +65,7 @@ func Crowded() bool {
 	if simulated(time.Now()) {
 		return false
 	}
+
 	const many = 16 // for each processor
 	queue := readQueue()
 	return queue.Waiting >= many*queue.Procs || Delay() >= Starved

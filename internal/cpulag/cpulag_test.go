@@ -27,7 +27,7 @@ func TestHistory(t *testing.T) {
 		},
 		"a long peak has no gap":     {{s, 100, 2 * s, 0}, {s, 100, 0, 2 * s}, {4 * s, 100, 3 * s / 2, 2 * s}, {4 * s, 0, 0, 2 * s}},
 		"an idle process is stopped": {{s, 0, 0, 0}, {10 * s, 60, 10 * s, 0}, {s / 10, 1, 10 * s, 0}},
-		"a busy process is stopped":  {{s, 4, 0, 0}, {10 * s, 60, 10 * s, 2 * maxTurn}},
+		"a busy process is stopped":  {{s, 4, 0, 0}, {10 * s, 60, 10 * s, 2 * maxTimeSlice}},
 		"many short requests":        {{s, 500, s / 100, 0}, {s, 500, s / 100, s / 100}},
 	} {
 		var h history

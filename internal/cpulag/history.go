@@ -5,9 +5,10 @@ import "time"
 const (
 	// crowd is the number of waiting goroutines for each processor from which a wait counts.
 	crowd = 2
-	// maxTurn is the longest that one goroutine is taken to delay the next. The runtime preempts it
-	// after 10 to 20 ms, but a container that has used up its quota rests for a period or two.
-	maxTurn = 200 * time.Millisecond
+	// maxTimeSlice is the longest that one goroutine is taken to delay the next. The runtime
+	// preempts it after 10 to 20 ms, but a container that has used up its quota rests for a period
+	// or two.
+	maxTimeSlice = 200 * time.Millisecond
 	// memory is how long a delay stays in effect beyond its own length. The runtime times one wait
 	// in eight, and the late calls of a peak end after it.
 	memory = 3 * time.Second
@@ -27,7 +28,7 @@ func (h *history) add(now time.Time, queue Queue, wait time.Duration) time.Durat
 	// After a stop, all timers fire at once, and some waits are as long as the stop. So a wait counts
 	// only as far as a queue that has lasted for two readings can have caused it.
 	ahead := min(queue.Waiting, h.lastQueue.Waiting) / queue.Procs
-	delay := min(max(wait, h.lastWait), time.Duration(ahead)*maxTurn)
+	delay := min(max(wait, h.lastWait), time.Duration(ahead)*maxTimeSlice)
 	if ahead < crowd {
 		delay = 0
 	}

@@ -58,6 +58,7 @@ type timeoutCtx struct {
 	rechecked bool
 }
 
+// expire runs at the deadline. It ends the context, unless the delay has grown or may be about to.
 func (c *timeoutCtx) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -25,5 +25,5 @@ func TakeTurn() Turn {
 
 // LongestBehind returns the longest wait that n goroutines which compute can cause.
 func (q Queue) LongestBehind(n int) time.Duration {
-	return time.Duration(n) * maxTurn / time.Duration(q.Procs)
+	return time.Duration(n) * maxTimeSlice / time.Duration(q.Procs)
 }

@@ -3,7 +3,7 @@
 //
 // [Redact], [Scrub] and [Explain] keep a DSN's secrets out of errors and logs. They show the user,
 // address, database and harmless options. Where the end of a password is unclear, they hide the
-// longer reading. [Hosts], [Endpoint] and [Mismatch] tell which servers and dialect a DSN is for.
+// longer reading. [Hosts], [Endpoint] and [Mismatch] report which servers and dialect a DSN is for.
 package datasource
 
 import (
@@ -24,12 +24,13 @@ func Redact(dsn string) string { return parse(dsn).name }
 // Passwords returns the secrets in dsn, both as written and decoded.
 func Passwords(dsn string) []string { return parse(dsn).secrets }
 
+// parsed is a DSN that has been divided into what may be shown and what is secret.
 type parsed struct {
-	name      string
-	secrets   []string
-	grammar   dialect.Dialect
-	ambiguous bool // a driver may take a part of a secret for something else, and quote it
-	done      bool // the rest of the DSN is hidden
+	name      string          // the DSN with its secrets masked
+	secrets   []string        // see Passwords
+	grammar   dialect.Dialect // whose form the DSN has
+	ambiguous bool            // a driver may take a part of a secret for something else, and quote it
+	done      bool            // the rest of the DSN is hidden
 }
 
 const (
@@ -76,6 +77,7 @@ func continuesSecret(key, value string) bool {
 	return !public(key) && !setting.MatchString(key) && !flag.MatchString(value)
 }
 
+// parse chooses a grammar by the look of dsn, and reads dsn by it.
 func parse(dsn string) *parsed {
 	p := &parsed{grammar: dialect.Postgres}
 	switch prefix := scheme.FindString(dsn); {
@@ -108,12 +110,14 @@ func (p *parsed) show(text string) {
 	p.add(text)
 }
 
+// add appends text to the name without checking it, unless the rest of the DSN is hidden.
 func (p *parsed) add(text string) {
 	if !p.done {
 		p.name += text
 	}
 }
 
+// hide appends the mask to the name, and records a secret in both of its spellings.
 func (p *parsed) hide(written, decoded string) {
 	p.add(mask)
 	for _, s := range []string{written, decoded} {
@@ -123,6 +127,7 @@ func (p *parsed) hide(written, decoded string) {
 	}
 }
 
+// hideRest ends the name with the mask, for a DSN in which the end of a secret is unclear.
 func (p *parsed) hideRest() {
 	if !strings.HasSuffix(p.name, mask) {
 		p.add(mask)
@@ -141,6 +146,7 @@ func (p *parsed) address(s string, valid *regexp.Regexp) {
 			at = strings.LastIndexByte(m[1], '@') // any later one belongs to an option
 		}
 	}
+
 	switch {
 	case at >= 0 && queryStart.MatchString(s[:at]): // in the password, or the @ is in an option
 		start := strings.IndexAny(s, ":?") + 1
@@ -164,12 +170,14 @@ func (p *parsed) address(s string, valid *regexp.Regexp) {
 	}
 }
 
+// pathAndQuery reads path[?key=value&...].
 func (p *parsed) pathAndQuery(s string) {
 	path, query, found := strings.Cut(s, "?")
 	p.show(path)
 	if !found {
 		return
 	}
+
 	separator := "?"
 	afterSecret := false
 	for option := range strings.SplitSeq(query, "&") {
@@ -177,6 +185,7 @@ func (p *parsed) pathAndQuery(s string) {
 		if (option != "" && !queryKey.MatchString(option)) || (afterSecret && continuesSecret(key, value)) {
 			p.hideRest()
 		}
+
 		p.add(separator + queryKey.FindString(option))
 		decoded, _ := url.QueryUnescape(value)
 		afterSecret = p.value(key, value, decoded)
@@ -192,23 +201,27 @@ func (p *parsed) pairs(s string) {
 			p.hideRest()
 			return
 		}
+
 		key := m[1]
 		if afterSecret && continuesSecret(key, "") {
 			p.hideRest()
 		}
 		p.add(m[0])
 		s = s[len(m[0]):]
+
 		m = pairValue.FindStringSubmatch(s)
 		if m == nil {
 			p.hideRest()
 			return
 		}
+
 		written := m[1]
 		inner, quoted := strings.CutPrefix(written, "'")
 		if quoted {
 			inner = inner[:len(inner)-1]
 		}
 		afterSecret = p.value(key, written, backslash.ReplaceAllString(inner, "$1"))
+
 		// lib/pq also ends a value at a space that is not ASCII.
 		if !quoted && strings.ContainsFunc(inner, func(r rune) bool { return r > 127 && unicode.IsSpace(r) }) {
 			p.hideRest()

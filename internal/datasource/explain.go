@@ -24,6 +24,7 @@ func Scrub(text, dsn string) string {
 	if p.name == dsn {
 		return text
 	}
+
 	pairs := []string{dsn, p.name, strconv.Quote(dsn), strconv.Quote(p.name)}
 	for _, s := range p.secrets {
 		// Masking a password that is also the user's name would reveal it.
@@ -48,9 +49,11 @@ func Explain(d dialect.Dialect, dsn string, err error) string {
 		strings.Contains(err.Error(), "cannot parse `") /* pgx */ {
 		return Unparsable(d, err)
 	}
+
 	if p := parse(dsn); !p.ambiguous && (p.grammar == d || len(p.secrets) == 0) {
 		return Scrub(err.Error(), dsn)
 	}
+
 	cause := "cannot connect"
 	if state := dialect.State(err); state != "" {
 		cause = "SQLSTATE " + state
@@ -73,11 +76,13 @@ func Unparsable(d dialect.Dialect, err error) string {
 	if file, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Sprintf("cannot read a file that the data source names (%v): check its path", file.Err)
 	}
+
 	reason := err.Error()
 	reason = reason[strings.LastIndexByte(reason, '`')+1:] // pgx quotes the DSN first
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		reason = u.Err.Error()
 	}
+
 	for _, w := range slices.Backward(word.FindAllString(strings.Replace(reason, "config name", "tls", 1), -1)) {
 		if public(w) || slices.Contains([]string{"duration", "bool", "zone", "network", "slash"}, w) {
 			return text + " (check the " + w + "): " + remedies[d]

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// A HostList is a PostgreSQL data source that names several hosts, which its driver tries in turn.
+// A HostList is a PostgreSQL data source that names several hosts, which its driver tries one after
+// another.
 type HostList struct {
 	dsn     string
 	n       int
@@ -32,6 +33,7 @@ func ParseHostList(dsn string) *HostList {
 		}
 		l.options = keyValues(l.dsn)
 	}
+
 	l.n = max(len(l.list("host")), len(l.list("hostaddr")))
 	if l.options["host"] == "" {
 		l.n = max(l.n, len(l.hosts))
@@ -42,6 +44,7 @@ func ParseHostList(dsn string) *HostList {
 	return l
 }
 
+// parseURL splits the URL into its parts. Of several options with one key, the first counts.
 func (l *HostList) parseURL() {
 	address, query, _ := strings.Cut(l.dsn, "?")
 	start, end := strings.Index(address, "//")+2, len(address)
@@ -50,6 +53,7 @@ func (l *HostList) parseURL() {
 	}
 	start += strings.LastIndexByte(address[start:end], '@') + 1
 	l.prefix, l.hosts, l.path = address[:start], strings.Split(address[start:end], ","), address[end:]
+
 	l.query = strings.FieldsFunc(query, func(r rune) bool { return r == '&' })
 	l.options = map[string]string{}
 	for _, option := range slices.Backward(l.query) {
@@ -82,6 +86,7 @@ func (l *HostList) Select(indexes []int, options map[string]string) string {
 		}
 		return strings.Join(picked, ",")
 	}
+
 	set := map[string]string{}
 	maps.Copy(set, options)
 	for _, key := range parallelLists {
@@ -92,6 +97,7 @@ func (l *HostList) Select(indexes []int, options map[string]string) string {
 			set[key] = pick(list[:min(len(list), l.n)])
 		}
 	}
+
 	if l.prefix == "" {
 		pairs := []string{l.dsn} // A later pair overrides an earlier one.
 		for _, key := range slices.Sorted(maps.Keys(set)) {
@@ -99,6 +105,7 @@ func (l *HostList) Select(indexes []int, options map[string]string) string {
 		}
 		return strings.Join(pairs, " ")
 	}
+
 	query := slices.DeleteFunc(slices.Clone(l.query), func(option string) bool {
 		key, _, _ := strings.Cut(option, "=")
 		_, replaced := set[key]
@@ -119,6 +126,7 @@ func (l *HostList) withPortDonors(indexes []int) []int {
 	if len(l.hosts) != l.n || !slices.ContainsFunc(indexes, func(i int) bool { return !hasPort(i) }) {
 		return indexes
 	}
+
 	for i, host := range l.hosts {
 		if hasPort(i) && !strings.HasSuffix(host, ":5432") && !slices.Contains(indexes, i) {
 			indexes = append(slices.Clip(indexes), i)

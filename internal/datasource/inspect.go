@@ -21,7 +21,7 @@ var (
 	pgxRegistered = regexp.MustCompile(`^registeredConnConfig\d+$`) // from stdlib.RegisterConnConfig
 
 	// A MySQL login whose password starts with two slashes looks like a URL with the user as its
-	// scheme. These two tell them apart.
+	// scheme. These two expressions distinguish them.
 	mysqlLoginEnd = regexp.MustCompile(`@([\w-]+\(|/)`)
 	serverScheme  = regexp.MustCompile(`^(mysql|mariadb|postgres|postgresql)(\+|$)`)
 )
@@ -32,9 +32,11 @@ func Mismatch(d dialect.Dialect, dsn string) string {
 	scheme, _, isURL := strings.Cut(dsn, "://")
 	isURL = isURL && !strings.ContainsAny(scheme, " =@/?:")
 	postgres := isURL && (scheme == "postgres" || scheme == "postgresql")
+
 	// A password can contain the syntax of any other form, so the start of the text decides.
 	pairs := firstPair.MatchString(dsn)
 	mysql := (!pairs && !postgres && mysqlNetwork.MatchString(dsn)) || (isURL && scheme == "mysql")
+
 	switch d {
 	case dialect.Postgres:
 		switch {
@@ -82,6 +84,7 @@ func withoutHosts(dsn string) string {
 	if end < 0 {
 		end = len(rest)
 	}
+
 	authority := rest[:end]
 	at := strings.LastIndexByte(authority, '@')
 	if hosts := authority[at+1:]; strings.Contains(hosts, ",") {
@@ -114,10 +117,12 @@ func Endpoint(d dialect.Dialect, dsn string) string {
 		values := keyValues(dsn)
 		database = cmp.Or(values["dbname"], values["database"])
 	}
+
 	hosts := Hosts(dsn)
 	if len(hosts) != 1 || strings.Contains(dsn, "hostaddr=") || strings.Contains(dsn, "service=") {
 		return dsn
 	}
+
 	host, p, err := net.SplitHostPort(hosts[0])
 	if err != nil {
 		host = hosts[0]
@@ -151,6 +156,7 @@ func Hosts(dsn string) []string {
 		if i := strings.LastIndexByte(rest, '@'); i >= 0 {
 			rest = rest[i+1:]
 		}
+
 		hosts := strings.Split(rest, ",")
 		u, err := url.Parse(withoutHosts(dsn))
 		if err != nil {
@@ -161,12 +167,14 @@ func Hosts(dsn string) []string {
 		}
 		return withPorts(hosts, u.Query().Get("port"))
 	}
+
 	if m := mysqlNetwork.FindStringSubmatch(dsn); m != nil && !firstPair.MatchString(dsn) {
 		if m[1] != "tcp" {
 			return nil
 		}
 		return []string{m[2]}
 	}
+
 	values := keyValues(dsn)
 	if values["host"] == "" {
 		return nil
@@ -197,6 +205,7 @@ func keyValues(dsn string) map[string]string {
 		if !ok {
 			return m
 		}
+
 		after = strings.TrimLeft(after, space)
 		var b strings.Builder
 		i := 0
@@ -220,6 +229,7 @@ func keyValues(dsn string) map[string]string {
 			}
 			b.WriteByte(c)
 		}
+
 		m[strings.ToLower(strings.TrimSpace(key))] = b.String()
 		rest = after[min(i, len(after)):]
 	}

@@ -38,11 +38,13 @@ func Read(ctx context.Context, db Querier, d dialect.Dialect) (Settings, error) 
 	if queries[d] == "" {
 		return nil, nil
 	}
+
 	rows, err := db.QueryContext(ctx, queries[d])
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
+
 	s := Settings{}
 	for rows.Next() {
 		var name, value string
@@ -59,6 +61,7 @@ func RequireSafe(ctx context.Context, db Querier, d dialect.Dialect) error {
 	if d != dialect.MySQL {
 		return nil
 	}
+
 	s, err := Read(ctx, db, d)
 	switch {
 	case s["autocommit"] == "OFF":

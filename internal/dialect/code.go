@@ -68,6 +68,7 @@ func field(err error, name string) (int, bool) {
 				}
 			}
 		}
+
 		if f := structField(err, name); f.IsValid() {
 			switch {
 			case f.CanInt():

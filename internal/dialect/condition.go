@@ -60,8 +60,8 @@ var mysqlConditions = map[int]Condition{
 	1064: Syntax, 1235: Syntax, 1146: NoTable, 1054: NoObject, 1305: NoObject,
 }
 
-// readOnlyOption tells --read-only and --super-read-only from the other options that error 1290
-// reports, such as --secure-file-priv. Servers do not translate the names of options.
+// readOnlyOption distinguishes --read-only and --super-read-only from the other options that error
+// 1290 reports, such as --secure-file-priv. Servers do not translate the names of options.
 var readOnlyOption = regexp.MustCompile(`(?i)read[-_ ]only`)
 
 // Is reports whether the code of err has one of the meanings in c.
@@ -76,6 +76,7 @@ func Is(err error, c Condition) bool {
 	case state != "":
 		return c&postgresConditions[state] != 0
 	}
+
 	code, _ := MySQL.Code(err)
 	return c&mysqlConditions[code] != 0 && (code != 1290 || readOnlyOption.MatchString(err.Error()))
 }

@@ -11,6 +11,7 @@ import (
 func Detect(ctx context.Context, conn *sql.Conn) (Dialect, error) {
 	var version string
 	ask := func(query string) error { return conn.QueryRowContext(ctx, query).Scan(&version) }
+
 	switch err := ask(`SELECT version()`); {
 	case err != nil && ask(`SELECT sqlite_version()`) == nil:
 		return SQLite, nil
@@ -19,6 +20,7 @@ func Detect(ctx context.Context, conn *sql.Conn) (Dialect, error) {
 	case strings.HasPrefix(version, "PostgreSQL"):
 		return Postgres, nil
 	}
+
 	if err := ask(`SELECT @@version`); err != nil {
 		return "", fmt.Errorf("server %q is not PostgreSQL, MySQL, MariaDB or SQLite: %w", version, err)
 	}

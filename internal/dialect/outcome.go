@@ -20,10 +20,12 @@ func SessionEnded(err error) bool {
 	if !Is(err, Disconnect) {
 		return false
 	}
+
 	e, ok := errors.AsType[stateError](err)
 	if !ok {
 		return !Raised(err)
 	}
+
 	// Neither RAISE nor a foreign server can set the severity to FATAL. lib/pq has only the
 	// translated severity, so the routine that terminates sessions counts too.
 	fatal := func(name string) bool { s := textField(e, name); return s == "FATAL" || s == "PANIC" }
@@ -44,6 +46,8 @@ func PoolerFull(err error) bool {
 		"too many clients", "too many connections", "connection slots")
 }
 
+// endedWith reports whether err is a notice with an SQLSTATE that the session is over, and contains
+// one of the texts.
 func endedWith(err error, texts ...string) bool {
 	e, ok := errors.AsType[stateError](err)
 	return ok && SessionEnded(e) && containsAny(e.Error(), texts...)

@@ -15,16 +15,19 @@ func (d Dialect) Permanent(err error) bool {
 	if err == nil {
 		return false
 	}
+
 	text := err.Error()
 	if state := State(err); d == Postgres && state != "" && state != "08P01" {
 		return permanentState(state, text)
 	}
+
 	switch code, ok := d.Code(err); {
 	case ok && d == MySQL:
 		return slices.Contains(loginMySQL, code) || slices.Contains(permanentMySQL, code)
 	case ok:
 		return code != sqliteReadOnlyRecovery && slices.Contains(permanentSQLite, code&0xff)
 	}
+
 	// pgx lists its attempts to connect, one per line. By default it goes on without TLS.
 	lastLine := text[strings.LastIndexByte(text, '\n')+1:]
 	return containsAny(text, permanentTexts...) || strings.Contains(lastLine, "server refused TLS connection")
@@ -34,6 +37,7 @@ func containsAny(text string, parts ...string) bool {
 	return slices.ContainsFunc(parts, func(s string) bool { return strings.Contains(text, s) })
 }
 
+// permanentState is Permanent for an error of PostgreSQL, with its SQLSTATE and its text.
 func permanentState(state, text string) bool {
 	switch state {
 	case "23505", "42P05": // a race for a key; a pooler has switched sessions
@@ -41,10 +45,12 @@ func permanentState(state, text string) bool {
 	case "0A000": // unsupported, but also a transaction that a standby cannot run, or an outdated plan
 		return !containsAny(text, "standby", "during recovery", "cached plan")
 	}
+
 	// Bad data, a constraint, the login, the database, the schema, syntax or access, a trigger.
 	return len(state) == 5 && slices.Contains([]string{"22", "23", "28", "3D", "3F", "42", "P0"}, state[:2])
 }
 
+// loginMySQL has the codes with which MySQL and MariaDB refuse a login.
 var loginMySQL = []int{1045, 1130, 1251, 1698, 1820, 1862, 3118, 3159, 4151}
 
 var permanentMySQL = []int{
@@ -101,6 +107,7 @@ func (s *Streak) Hopeless(d Dialect, err error) bool {
 		s.waited = true
 		return false
 	}
+
 	s.n++
 	if s.n == 1 {
 		s.since = time.Now()

@@ -61,6 +61,7 @@ func (s *Sweeper) Run(ctx context.Context) {
 		case s.failure.Swap(&err) == nil:
 			s.log.Warn("cannot delete expired rows", "table", s.table.name, "error", err)
 		}
+
 		wait := s.interval
 		if s.failure.Load() != nil {
 			wait = min(wait, sweepRetry)
@@ -81,6 +82,7 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 		if err != nil || n < sweepBatch {
 			return err
 		}
+
 		if err := backoff.Sleep(ctx, time.Since(began)); err != nil {
 			return err
 		}
@@ -91,6 +93,7 @@ func (s *Sweeper) deleteBatch(ctx context.Context) (int64, error) {
 	ctx = connbudget.Sweep(ctx)
 	t := s.table
 	query := t.SQL(fmt.Sprintf(sweepSQL[t.Dialect], t.name, sweepBatch))
+
 	return connbudget.Await(ctx, sweepTimeout, func(ctx context.Context) (n int64, err error) {
 		err = t.Retry(ctx, func(q Querier) error {
 			result, err := q.ExecContext(ctx, query)

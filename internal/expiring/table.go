@@ -60,6 +60,7 @@ func Open(ctx context.Context, db DB, name string, migrations fs.FS) (*Table, er
 	if err != nil {
 		return nil, err
 	}
+
 	t := &Table{Dialect: d, name: name, master: db}
 	if connbudget.HasBackground(db) {
 		t.background = connbudget.BackgroundOf(db)
@@ -71,6 +72,7 @@ func Open(ctx context.Context, db DB, name string, migrations fs.FS) (*Table, er
 	return t, migrate.Options{Created: &t.Created}.Apply(ctx, onMaster{t.master, d}, name, migrations)
 }
 
+// onMaster is the migrate.DB for the master's pool.
 type onMaster struct {
 	pool
 	dialect dialect.Dialect
@@ -98,6 +100,7 @@ func (t *Table) inspect(ctx context.Context) error {
 	if err != nil || t.Dialect != dialect.MySQL {
 		return err
 	}
+
 	var version string
 	err = conn.QueryRowContext(ctx, `SELECT VERSION()`).Scan(&version)
 	t.MariaDB = strings.Contains(version, "MariaDB")
@@ -128,11 +131,13 @@ func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 		if err == nil || !t.Conflict(err) {
 			return err
 		}
+
 		if n == 0 {
 			first = time.Now()
 		} else if time.Since(first) > conflictTimeout {
 			return err
 		}
+
 		delay := backoff.Delay(n, time.Millisecond, 20*time.Millisecond)
 		if ended := backoff.Sleep(ctx, delay); ended != nil {
 			return errors.Join(ended, err)
@@ -154,9 +159,11 @@ func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 			return err
 		}
 		defer tx.Rollback()
+
 		if err := fn(connbudget.Limited(tx, t.Dialect)); err != nil {
 			return err
 		}
+
 		err = tx.Commit()
 		if err != nil {
 			t.Dialect.AfterFailedCommit(ctx, conn, err)
@@ -187,6 +194,7 @@ func (t *Table) Decide(ctx context.Context, fn func(Querier) (bool, error)) (won
 			won, err = fn(q)
 			return err
 		}
+
 		for range maxDeadConns {
 			var conn *sql.Conn
 			var release func()
@@ -203,6 +211,7 @@ func (t *Table) Decide(ctx context.Context, fn func(Querier) (bool, error)) (won
 		}
 		return err
 	})
+
 	if err == nil && !won && repeated {
 		err = errUnknown
 	}

@@ -44,6 +44,7 @@ func (p *Progress) Begin() {
 		p.since = time.Now()
 		p.err = nil
 	}
+
 	p.inFlight++
 }
 
@@ -51,6 +52,7 @@ func (p *Progress) Begin() {
 func (p *Progress) End(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.inFlight--
 	switch {
 	case err == nil:
@@ -62,6 +64,7 @@ func (p *Progress) End(err error) {
 	}
 }
 
+// idleLocked reports whether no call is in flight and no recent failure counts.
 func (p *Progress) idleLocked() bool {
 	return p.inFlight == 0 && (p.err == nil || time.Since(p.failedAt) > failureValidity)
 }
@@ -74,6 +77,7 @@ func (p *Progress) Check(subject string) error {
 	if p.idleLocked() || time.Since(p.since) < StallAfter {
 		return nil
 	}
+
 	return Warning(fmt.Errorf("%s has succeeded for more than %v: %w", subject, StallAfter, cmp.Or(p.err, errNoResponse)),
 		"check that the database accepts writes, that no dump or migration locks its tables, and that the pool is not full")
 }

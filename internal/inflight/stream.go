@@ -37,6 +37,7 @@ func Classify(r *http.Request) (Classifier, Kind) {
 func (c Classifier) Kinds(header http.Header) (written, flushed Kind) {
 	mediaType, _, _ := strings.Cut(header.Get("Content-Type"), ";")
 	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
+
 	switch events := mediaType == "text/event-stream"; {
 	case header.Get("Content-Length") != "" || header.Get("Content-Disposition") != "":
 	case events && c.get:

@@ -16,11 +16,13 @@ func (l *Life) WarnIfNotRun(log *slog.Logger, part string) (stop func()) {
 	if l.started {
 		return func() {}
 	}
+
 	timer := time.AfterFunc(runWarningDelay, func() {
 		l.mu.Lock()
 		silent := l.started || l.warned
 		l.warned = true
 		l.mu.Unlock()
+
 		if !silent {
 			log.Warn("a call waits because its part is not running: call its Run, or Serve of package ha; "+
 				"a command can enqueue jobs and publish through the outbox, and a test can use package hatest", "part", part)

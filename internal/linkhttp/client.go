@@ -38,6 +38,7 @@ func bufferSmallBody(r *http.Request) (*http.Request, error) {
 	if r.ContentLength <= 0 || r.ContentLength > maxBufferedBody || len(r.Trailer) > 0 || r.Header.Get("Expect") != "" {
 		return r, nil
 	}
+
 	// Middleware may have replaced the body, for example with a decompressor, so it is read to its
 	// end and not to ContentLength.
 	var buf bytes.Buffer
@@ -45,12 +46,14 @@ func bufferSmallBody(r *http.Request) (*http.Request, error) {
 	if _, err := buf.ReadFrom(io.LimitReader(r.Body, maxBufferedBody+1)); err != nil {
 		return r, err
 	}
+
 	copied := *r
 	copied.ContentLength = int64(buf.Len())
 	if buf.Len() > maxBufferedBody {
 		copied.ContentLength, copied.Body = -1, io.NopCloser(io.MultiReader(&buf, r.Body))
 		return &copied, nil
 	}
+
 	body := &bufferedBody{data: buf.Bytes()}
 	body.Reset(body.data)
 	copied.Body = body
@@ -145,6 +148,7 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 	if errors.Is(err, stream.ErrRefused) {
 		return err
 	}
+
 	c.Forwarded.Add(1)
 	if err == nil && res.StatusCode == http.StatusSwitchingProtocols {
 		stop() // Like any hijacked connection, a tunnel outlives a timeout of its request.
@@ -154,9 +158,12 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 		x.finite.Store(res.ContentLength >= 0 || res.Header.Get(lengthHeader) != "")
 		err = x.copyResponse(res)
 	}
+
 	if err == nil {
 		return nil
 	}
+
+	// The peer has not refused the request, so it may have run and cannot be sent again.
 	if x.upload != nil && x.upload.tooLarge.Load() && !x.started {
 		x.closeAfterUpload()
 		http.Error(w, c.Prefix+": the request's body is too large", http.StatusRequestEntityTooLarge)
@@ -166,6 +173,7 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 		c.Failed.Add(1)
 		c.Log.Failure(r, "forwarded request failed", cmp.Or(cause, err))
 	}
+
 	if x.started {
 		Abort(w, r)
 	} else {
@@ -183,6 +191,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 	maps.Copy(out.Header, r.Header)
 	out.Header[originHeader] = []string{encodeOrigin(r, term) + extendedOrigin + x.form + encodeOuterHeader(x.w.Header())}
 	delete(out.Header, "Expect")
+
 	wire := &requestWriter{conn: x.conn}
 	if body, ok := r.Body.(*bufferedBody); ok && len(body.data) > 0 {
 		out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body.data)), r.ContentLength
@@ -193,6 +202,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 		out.Header.Set("Expect", "100-continue")
 		go x.upload.send(out)
 	}
+
 	if x.upload == nil {
 		wire.Grow(1<<10 + int(out.ContentLength))
 		if err := out.Write(wire); err != nil {
@@ -200,9 +210,11 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 		}
 		_ = wire.flush() // Reading reports the cause, which may be a refusal.
 	}
+
 	if _, err := x.in.Peek(1); err != nil {
 		return nil, err
 	}
+
 	for {
 		res, err := http.ReadResponse(x.in, out)
 		switch {
@@ -214,6 +226,8 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 		case res.StatusCode == http.StatusContinue:
 			x.startUpload()
 		default:
+			// net/http keeps the fields of an informational response, so the header is restored
+			// after it.
 			own := x.w.Header().Clone()
 			applyHeader(x.w.Header(), res.Header)
 			x.w.WriteHeader(res.StatusCode)
@@ -265,6 +279,7 @@ func (x *exchange) close() {
 	_ = x.conn.Close()
 	x.in.Reset(nil)
 	readers.Put(x.in)
+
 	u := x.upload
 	if u == nil {
 		return
@@ -273,6 +288,9 @@ func (x *exchange) close() {
 		<-u.done
 		return
 	}
+
+	// The upload may be blocked in a read of the client's body. It gets a moment, and is then
+	// interrupted.
 	x.flush()
 	select {
 	case <-u.done:
@@ -294,12 +312,14 @@ type upload struct {
 	done     chan struct{} // closed when send has returned
 }
 
+// send writes the request with its body to the stream.
 func (u *upload) send(out *http.Request) {
 	defer close(u.done)
 	err := out.Write(u.wire)
 	if err == nil {
 		err = u.wire.flush()
 	}
+
 	if err != nil && u.wire.conn.Context().Err() == nil {
 		_ = u.wire.conn.Close() // The client's body is broken, and the peer must not wait for it.
 	}
@@ -313,11 +333,13 @@ func (u *upload) Read(p []byte) (int, error) {
 	if err := u.wire.flush(); err != nil {
 		return 0, err
 	}
+
 	select {
 	case <-u.wanted:
 	case <-u.wire.conn.Context().Done():
 		return 0, io.ErrClosedPipe
 	}
+
 	n, err := u.body.Read(p)
 	u.ended.Store(err == io.EOF)
 	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {

@@ -91,6 +91,8 @@ func formIsConsumed(r *http.Request) bool {
 	if r.Body == nil || (len(r.PostForm) == 0 && !hasFiles) {
 		return false
 	}
+
+	// A body that was put back has a first byte. The buffer keeps that byte for the next reader.
 	rest := bufio.NewReader(r.Body)
 	r.Body = struct {
 		io.Reader
@@ -106,12 +108,14 @@ func withEncodedForm(r *http.Request) *http.Request {
 	r = r.Clone(r.Context())
 	r.Header.Del("Content-Length")
 	r.TransferEncoding = nil
+
 	if form == nil {
 		text := r.PostForm.Encode()
 		r.Body = io.NopCloser(strings.NewReader(text))
 		r.ContentLength = int64(len(text))
 		return r
 	}
+
 	body, pipe := io.Pipe()
 	parts := multipart.NewWriter(pipe)
 	r.Header.Set("Content-Type", parts.FormDataContentType())
@@ -121,6 +125,7 @@ func withEncodedForm(r *http.Request) *http.Request {
 	return r
 }
 
+// writeForm writes the fields and files of form as a multipart body, and ends that body.
 func writeForm(parts *multipart.Writer, form *multipart.Form) error {
 	for name, values := range form.Value {
 		for _, value := range values {
@@ -129,6 +134,7 @@ func writeForm(parts *multipart.Writer, form *multipart.Form) error {
 			}
 		}
 	}
+
 	for _, files := range form.File {
 		for _, file := range files {
 			if err := writeFile(parts, file); err != nil {
@@ -145,6 +151,7 @@ func writeFile(parts *multipart.Writer, file *multipart.FileHeader) error {
 		return err
 	}
 	defer content.Close()
+
 	part, err := parts.CreatePart(file.Header)
 	if err != nil {
 		return err

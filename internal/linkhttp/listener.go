@@ -19,7 +19,7 @@ func (l listener) Accept() (net.Conn, error) {
 }
 
 // A serverConn refuses its stream if it is closed unused. An http.Server that shuts down drops the
-// requests that it has not begun, and their senders could not otherwise tell that they did not run.
+// requests that it has not begun, and their senders could not otherwise know that they did not run.
 type serverConn struct {
 	*stream.Conn
 	decide sync.Once

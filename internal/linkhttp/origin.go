@@ -24,7 +24,7 @@ const originHeader = "Nines-Origin"
 
 const (
 	// extendedOrigin is appended to originHeader by a node that understands lengthHeader and a
-	// half-closed stream. The third release does not.
+	// half-closed stream. Release 0.1.1 does not.
 	extendedOrigin = "&extended=1"
 	// lengthHeader replaces Content-Length in a response that may have trailers too.
 	lengthHeader = "Nines-Content-Length"
@@ -51,6 +51,7 @@ func encodeOrigin(r *http.Request, term uint64) string {
 			b = append(append(append(append(b, '&'), key...), '='), url.QueryEscape(value)...)
 		}
 	}
+
 	add("remote", r.RemoteAddr)
 	add("host", r.Host)
 	add("uri", r.RequestURI)
@@ -66,6 +67,7 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	if r.ContentLength > 0 {
 		add("length", strconv.FormatInt(r.ContentLength, 10))
 	}
+
 	add("pattern", r.Pattern)
 	for _, name := range wildcards(r.Pattern) {
 		add("value."+url.QueryEscape(name), r.PathValue(name))
@@ -73,10 +75,12 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	for _, stop := range routeOf(r.Context()) {
 		add("via", stop)
 	}
+
 	add("expect", r.Header.Get("Expect"))
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		add("local", local.String())
 	}
+
 	if s := r.TLS; s != nil {
 		t := originTLS{
 			Version:  s.Version,
@@ -121,13 +125,16 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 	if from.Term, err = strconv.ParseUint(v.Get("term"), 10, 64); err != nil {
 		return nil, from, err
 	}
+
 	from.extended = v.Has("extended")
 	from.outer = decodeOuterHeader(v)
+
 	ctx := context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local")))
 	if v.Has("via") {
 		ctx = withRoute(ctx, v["via"])
 	}
 	r = r.WithContext(ctx)
+
 	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
 	r.URL = &url.URL{
 		Scheme:     v.Get("scheme"),
@@ -137,25 +144,31 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 		RawQuery:   v.Get("query"),
 		ForceQuery: v.Has("forcequery"),
 	}
+
 	r.Pattern = v.Get("pattern")
 	for _, name := range wildcards(r.Pattern) {
 		r.SetPathValue(name, v.Get("value."+name))
 	}
+
 	if major, minor, ok := http.ParseHTTPVersion(v.Get("proto")); ok {
 		r.Proto = v.Get("proto")
 		r.ProtoMajor = major
 		r.ProtoMinor = minor
 	}
+
+	// A streamed body travels in chunks, so the handler gets the length that the client has stated.
 	if length, err := strconv.ParseInt(v.Get("length"), 10, 64); err == nil && r.ContentLength < 0 {
 		r.ContentLength = length
 		r.TransferEncoding = nil
 		r.Header.Set("Content-Length", v.Get("length"))
 	}
+
 	delete(r.Header, originHeader)
 	r.Header["Expect"] = v["expect"]
 	if !v.Has("expect") {
 		delete(r.Header, "Expect")
 	}
+
 	if v.Has("tls") {
 		if r.TLS, err = parseTLS(v.Get("tls")); err != nil {
 			return nil, from, err
@@ -166,15 +179,18 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 	return r, from, err
 }
 
+// parseTLS decodes the originTLS in originHeader.
 func parseTLS(encoded string) (*tls.ConnectionState, error) {
 	text, err := base64.RawURLEncoding.DecodeString(encoded)
 	if err != nil {
 		return nil, err
 	}
+
 	var t originTLS
 	if err := json.Unmarshal(text, &t); err != nil {
 		return nil, err
 	}
+
 	s := &tls.ConnectionState{
 		HandshakeComplete:  true,
 		Version:            t.Version,
@@ -185,6 +201,7 @@ func parseTLS(encoded string) (*tls.ConnectionState, error) {
 		NegotiatedProtocol: t.Protocol,
 		ServerName:         string(t.Server),
 	}
+
 	for _, raw := range t.Chains {
 		chain, err := parseCertificates(raw)
 		if err != nil {

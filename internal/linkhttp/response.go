@@ -153,6 +153,7 @@ func (x *exchange) relay(to io.Writer, from io.Reader) error {
 		if x.in.Buffered() == 0 && from != http.NoBody {
 			x.await()
 		}
+
 		chunk := chunks.Get().(*[chunkSize]byte)
 		n, err := from.Read(chunk[:])
 		if n > 0 {
@@ -161,6 +162,7 @@ func (x *exchange) relay(to io.Writer, from io.Reader) error {
 			err = cmp.Or(failed, err)
 		}
 		chunks.Put(chunk)
+
 		if err == io.EOF {
 			return nil
 		} else if err != nil {

@@ -17,6 +17,7 @@ func withRoute(ctx context.Context, route []string) context.Context {
 	return context.WithValue(ctx, routeKey{}, url.Values{"via": route}.Encode())
 }
 
+// routeOf returns the stops that withRoute has stored, if any.
 func routeOf(ctx context.Context) []string {
 	encoded, ok := ctx.Value(routeKey{}).(string)
 	if !ok {

@@ -44,6 +44,7 @@ func NewServer(
 		if !conn.use() {
 			return
 		}
+
 		// The context ends with the stream. That of net/http also ends when a read is interrupted.
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
@@ -52,6 +53,7 @@ func NewServer(
 		if r.ContentLength < 0 {
 			r.Body = streamedBody{r.Body, conn.Conn}
 		}
+
 		restored, from, err := restoreOrigin(r)
 		if err != nil {
 			log.Failure(r, "forwarded request is malformed", err)
@@ -72,6 +74,7 @@ func NewServer(
 		serve(changes, restored, from)
 		changes.finish()
 	}
+
 	server := &http.Server{
 		Handler:                      http.HandlerFunc(handler),
 		MaxHeaderBytes:               maxHeader,

@@ -62,18 +62,22 @@ func (x *exchange) tunnel(res *http.Response) error {
 	if err != nil {
 		return err
 	}
+
 	open := x.conn.Context()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer x.conn.Close()
 	defer client.Close()
 	defer context.AfterFunc(open, func() { _ = client.SetWriteDeadline(time.Now().Add(tunnelLinger)) })()
+
 	_, _ = buf.WriteString("HTTP/1.1 " + res.Status + "\r\n")
 	_ = header.Write(buf)
 	_, _ = buf.WriteString("\r\n")
 	if buf.Flush() != nil {
 		return nil // The client has left.
 	}
+
+	// The goroutine copies from the client to the peer, and relay in the other direction.
 	sending, sent := context.WithCancel(open)
 	defer sent()
 	wg.Go(func() {
@@ -87,6 +91,7 @@ func (x *exchange) tunnel(res *http.Response) error {
 			_ = x.conn.CloseWrite()
 		}
 	})
+
 	err = x.relay(client, x.in)
 	if half, ok := client.(closeWriter); ok && errors.Join(err, open.Err()) == nil && half.CloseWrite() == nil {
 		<-sending.Done()

@@ -39,6 +39,9 @@ func (m *migrator) inspect(ctx context.Context, p *plan) error {
 	if err != nil {
 		return err
 	}
+
+	// A file counts as applied if all that the pending files up to it create exists. That proves
+	// something only for a file that creates an object under a new name.
 	var want []object
 	applied := 0
 	started := false
@@ -48,19 +51,23 @@ func (m *migrator) inspect(ctx context.Context, p *plan) error {
 			want = s.applyTo(want)
 			visible = visible || len(novel[s]) > 0
 		}
+
 		// Once Apply has started a file, only the ledger knows how far it got.
 		started = started || len(f.recorded) > 0
 		if visible && !started && len(have.missing(want)) == 0 {
 			applied = i + 1
 		}
 	}
+
 	if applied == len(p.run) {
 		*p = plan{}
 		return nil
 	}
+
 	for _, f := range p.run[:applied] {
 		p.settle[f] = f.unrecorded()
 	}
+
 	p.run = p.run[applied:]
 	p.advice = m.describeMissing(have, want, p.run[0])
 	p.conflict = m.findConflict(p, have, novel)
@@ -109,6 +116,8 @@ func (m *migrator) findConflict(p *plan, have catalog, novel map[*statement][]ob
 	return nil
 }
 
+// describeMissing returns the advice for a schema that lacks some of want, or "". It lists a
+// missing table without its parts.
 func (m *migrator) describeMissing(have catalog, want []object, from *file) string {
 	var names []string
 	for _, o := range have.missing(want) {
@@ -116,6 +125,7 @@ func (m *migrator) describeMissing(have catalog, want []object, from *file) stri
 			names = append(names, o.String())
 		}
 	}
+
 	if len(names) == 0 {
 		return ""
 	}

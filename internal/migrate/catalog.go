@@ -62,6 +62,7 @@ func (s *session) readCatalog(ctx context.Context, tables ...any) (catalog, erro
 		query = s.dialect.Rebind(fmt.Sprintf(`SELECT * FROM (%s) AS objects WHERE lower(tab) IN (?%s)`,
 			query, strings.Repeat(",?", len(tables)-1)))
 	}
+
 	c := catalog{}
 	var o object
 	err := s.each(ctx, query, tables, []any{&o.kind, &o.table, &o.name}, func() {
@@ -91,6 +92,7 @@ func (s *statement) find(re *regexp.Regexp, from int) (names []string, end int) 
 	if m == nil {
 		return nil, 0
 	}
+
 	for i := 2; i < len(m); i += 2 {
 		token := s.Tokens[strings.Count(s.Outline[:from+m[i]], " ")]
 		names = append(names, strings.ToLower(strings.Trim(token, "\"`[]")))
@@ -104,6 +106,7 @@ func (s *statement) creates() (objects []object) {
 	if names, _ := s.find(createsOther, 0); names != nil {
 		return []object{{names[0], names[2], names[1]}}
 	}
+
 	table, from := s.find(altersTable, 0)
 	prefix := "ADD "
 	if table == nil {
@@ -118,6 +121,7 @@ func (s *statement) creates() (objects []object) {
 		from = from + len("( ")
 		prefix = ""
 	}
+
 	for _, at := range clauses(s.Outline, from) {
 		if !strings.HasPrefix(s.Outline[at:], prefix) {
 			continue

@@ -56,11 +56,13 @@ func checksum(text string) string {
 	return hex.EncodeToString(h[:16])
 }
 
+// sum returns the checksum of the statement as its file has it, whatever the line endings.
 func (s *statement) sum() string {
 	return checksum(strings.ReplaceAll(cmp.Or(s.original, s).SQL, "\r\n", "\n"))
 }
 
-// cutChunks defines a stored format. Its result for a given text must never change.
+// cutChunks divides text into chunks. It defines a stored format, so its result for a given text
+// must never change.
 func cutChunks(text string) []chunk {
 	var chunks []chunk
 	var b strings.Builder
@@ -71,6 +73,7 @@ func cutChunks(text string) []chunk {
 		}
 		b.Reset()
 	}
+
 	for line := range strings.Lines(text) {
 		end += len(line)
 		trimmed := strings.TrimSpace(line)
@@ -92,9 +95,11 @@ func (f *file) setStatements(parsed []script.Statement) {
 	stepAt := func(offset int) int {
 		return 1 + sort.Search(len(f.chunks), func(i int) bool { return f.chunks[i].end > offset })
 	}
+
 	assigned := 0
 	for i, p := range parsed {
 		s := &statement{Statement: p, number: i + 1, first: stepAt(p.Start), last: stepAt(p.End - 1)}
+
 		through := len(f.chunks)
 		if i+1 < len(parsed) {
 			through = stepAt(parsed[i+1].Start) - 1
@@ -102,6 +107,8 @@ func (f *file) setStatements(parsed []script.Statement) {
 		for ; assigned < through; assigned++ {
 			s.rows = append(s.rows, f.chunks[assigned].row)
 		}
+
+		// The chunk in which s ends belongs to a later statement, so s needs a row of its own.
 		if s.last > through {
 			s.rows = append(s.rows, row{-s.number, s.sum()})
 		}
@@ -109,6 +116,7 @@ func (f *file) setStatements(parsed []script.Statement) {
 	}
 }
 
+// done reports whether the ledger says that s has run.
 func (f *file) done(s *statement) bool {
 	// An earlier release records IF NOT EXISTS as done over the invalid index of an interrupted
 	// build.
@@ -158,6 +166,7 @@ func (f *file) edited(s *statement) bool {
 			return true
 		}
 	}
+
 	own := f.recorded[-s.number]
 	return f.recorded[s.last] == "" && own != "" && own != s.sum()
 }
@@ -167,6 +176,7 @@ func (f *file) matches(step int) bool {
 	if f.recorded[step] == f.chunks[step-1].sum {
 		return true
 	}
+
 	if f.resaved == nil {
 		lf := strings.ReplaceAll(strings.TrimPrefix(f.text, script.BOM), "\r\n", "\n")
 		for _, text := range []string{lf, strings.ReplaceAll(lf, "\n", "\r\n")} {

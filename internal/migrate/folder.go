@@ -35,16 +35,19 @@ func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
 	if fsys == nil {
 		return nil, errors.New("the file system is nil")
 	}
+
 	entries, err := fs.ReadDir(fsys, string(d))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	var files []*file
 	for _, entry := range entries {
 		f := &file{name: entry.Name(), recorded: map[int]string{}}
 		if m := versionPrefix.FindStringSubmatch(f.name); m != nil {
 			f.version = strings.ReplaceAll(m[1]+m[2], "_", ".")
 		}
+
 		switch {
 		case path.Ext(f.name) == ".sql":
 			text, err := fs.ReadFile(fsys, path.Join(string(d), f.name))
@@ -58,9 +61,11 @@ func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
 		default:
 			continue
 		}
+
 		f.chunks = cutChunks(f.text)
 		files = append(files, f)
 	}
+
 	if !slices.ContainsFunc(files, func(f *file) bool { return !f.notSQL }) {
 		return nil, fmt.Errorf("no migrations for dialect %s: want files %[1]s/0001_name.sql; %s",
 			d, folderAdvice(d, fsys))
@@ -68,6 +73,7 @@ func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
 	return files, nil
 }
 
+// folderAdvice returns the remedy for a file system that has no migrations for d.
 func folderAdvice(d dialect.Dialect, fsys fs.FS) string {
 	if found, _ := fs.Glob(fsys, string(d)+"/*"); len(found) > 0 {
 		return fmt.Sprintf("found %s, which does not end with .sql in lower case", found[0])
@@ -98,6 +104,7 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		case flywayName.MatchString(f.name):
 			f.tool = script.Flyway
 		}
+
 		parsed, err := script.Parse(syntax, f.tool, f.text)
 		if f.tool != script.GolangMigrate && !parsed.MarkedUp {
 			var doubt error
@@ -107,15 +114,18 @@ func parseFolder(syntax script.Syntax, files []*file) {
 			}
 			err = cmp.Or(err, doubt)
 		}
+
 		if utf8.RuneCountInString(f.name) > maxFileName && syntax.Dialect != dialect.SQLite {
 			err = fmt.Errorf("the name has more than %d characters: shorten it", maxFileName)
 		}
+
 		f.tool = parsed.Tool
 		f.markedUp = parsed.MarkedUp
 		f.refusal = err
 		f.setStatements(parsed.Statements)
 		tool = cmp.Or(tool, f.tool)
 	}
+
 	goose := slices.ContainsFunc(files, func(f *file) bool { return f.tool == script.Goose })
 	for _, f := range files {
 		if path.Ext(f.name) == ".go" && !goose {
@@ -127,6 +137,7 @@ func parseFolder(syntax script.Syntax, files []*file) {
 				`move the file away, or start it with "-- nines:up" to run it`, tool)
 		}
 	}
+
 	if (tool != "" && tool != script.Dbmate) || !sortsByName(files) {
 		slices.SortStableFunc(files, func(a, b *file) int { return compareVersions(a.version, b.version) })
 	}
@@ -140,14 +151,17 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 	if count == 0 {
 		return false, nil
 	}
+
 	var deletes, drops bool
 	for _, s := range parsed.Statements {
 		deletes = deletes || (last && destructive.MatchString(s.Outline))
 		drops = drops || strings.HasPrefix(s.Outline, "DROP ")
 	}
+
 	number := numbering.FindString(stem)
 	doubtful := f.version == "" || (drops && (last || strings.Count(f.name, ".") > 1)) ||
 		(deletes && !strings.HasSuffix(f.name, "down.sql"))
+
 	words := func(f *file) int { return len(nameWord.FindAllString(f.name, -1)) }
 	for _, other := range files {
 		if otherStem, otherCount, _ := splitName(other.name); otherCount < count {
@@ -160,6 +174,7 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 				(deletes && strings.Contains(otherStem, stem[len(number):]))
 		}
 	}
+
 	if doubtful && len(parsed.Statements) > 0 {
 		return false, errors.New(`the name suggests a rollback: start the file with "-- nines:down" ` +
 			`if it is one, or with "-- nines:up" to run it`)
@@ -196,6 +211,7 @@ func sortsByName(files []*file) bool {
 			padded = max(padded, len(f.version))
 		}
 	}
+
 	return shortest == 0 || shortest >= len("20060102") || padded > shortest
 }
 

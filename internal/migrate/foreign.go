@@ -22,7 +22,7 @@ type foreignLedger struct {
 	latestOnly bool     // a version stands for all earlier ones
 }
 
-// A table belongs to the first entry that fits it.
+// foreignLedgers lists the known ledgers. A table belongs to the first entry that matches it.
 var foreignLedgers = []foreignLedger{
 	{tool: script.Goose, columns: []string{"version_id", "is_applied"}},
 	{tool: script.GolangMigrate, columns: []string{"version", "dirty"}, exact: true, latestOnly: true},
@@ -34,11 +34,13 @@ var foreignLedgers = []foreignLedger{
 	{tool: script.SQLMigrate, columns: []string{"id", "applied_at"}, exact: true},
 }
 
-func (l foreignLedger) fits(table string, columns []string) bool {
+// matches reports whether a table with these columns has the form of l.
+func (l foreignLedger) matches(table string, columns []string) bool {
 	return strings.Contains(table, l.named) && (!l.exact || len(columns) == len(l.columns)) &&
 		!slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(columns, c) })
 }
 
+// covers reports whether an entry of the ledger, a version or a file name, says that f is applied.
 func (l foreignLedger) covers(entry string, f *file) bool {
 	if entry == "" || f.version == "" || strings.Trim(entry, "0123456789.") != "" {
 		return path.Base(entry) == f.name
@@ -53,6 +55,7 @@ func (m *migrator) checkForeign(ctx context.Context, pending []*file) error {
 	if len(m.unrelated.recorded) > 0 {
 		return nil
 	}
+
 	have, err := m.readCatalog(ctx)
 	if err != nil {
 		return err
@@ -63,11 +66,12 @@ func (m *migrator) checkForeign(ctx context.Context, pending []*file) error {
 			columns[table] = append(columns[table], o.name)
 		}
 	}
+
 	// Files in another format than the ledger's may have been converted from it.
 	converted := !m.known && createsExistingTable(pending, have)
 	for _, table := range slices.Sorted(maps.Keys(columns)) {
 		i := slices.IndexFunc(foreignLedgers, func(l foreignLedger) bool {
-			return l.fits(strings.ToLower(table), columns[table])
+			return l.matches(strings.ToLower(table), columns[table])
 		})
 		if i < 0 {
 			continue
@@ -82,6 +86,7 @@ func (m *migrator) checkForeign(ctx context.Context, pending []*file) error {
 	return nil
 }
 
+// checkLedger returns an error if the other tool's table lists one of the pending files.
 func (m *migrator) checkLedger(ctx context.Context, l foreignLedger, table string, pending []*file) error {
 	var entry sql.NullString
 	last := -1
@@ -95,6 +100,7 @@ func (m *migrator) checkLedger(ctx context.Context, l foreignLedger, table strin
 	if err != nil {
 		return fmt.Errorf("read %s, the ledger of another migration tool: %w", table, err)
 	}
+
 	if last < 0 {
 		return nil
 	}

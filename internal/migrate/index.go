@@ -56,12 +56,14 @@ func (m *migrator) runIndex(ctx context.Context, f *file, s *statement) error {
 		if err := m.claim(ctx, f, group); err != nil || f.building(s) {
 			return err
 		}
+
 		var quick bool
 		err := m.conn.QueryRowContext(ctx, `SELECT to_regclass($1) IS NULL AND pg_table_size($2::text::regclass) <= $3`,
 			names[0], names[1], smallTable).Scan(&quick)
 		if err != nil || !quick {
 			return err
 		}
+
 		slow, err := m.tryBriefly(ctx, s.SQL)
 		if err != nil {
 			return err
@@ -75,6 +77,7 @@ func (m *migrator) runIndex(ctx context.Context, f *file, s *statement) error {
 	if err != nil {
 		return err
 	}
+
 	if built {
 		f.state.Advance(s.number)
 		return nil
@@ -87,6 +90,7 @@ func (m *migrator) tryBriefly(ctx context.Context, query string) (slow bool, err
 	if err := m.exec(ctx, `SAVEPOINT brief; SET LOCAL statement_timeout = '`+briefTimeout+`'`); err != nil {
 		return false, err
 	}
+
 	if err = m.exec(ctx, query); err == nil {
 		return false, m.exec(ctx, `SET LOCAL statement_timeout = 0; RELEASE brief`)
 	}
@@ -107,6 +111,7 @@ func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err 
 	if errors.Is(err, sql.ErrNoRows) {
 		return func() {}, nil
 	}
+
 	if err == nil {
 		err = s.exec(ctx, `SET statement_timeout = 0`)
 	}
@@ -114,6 +119,7 @@ func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err 
 		s.discard()
 		return nil, err
 	}
+
 	return func() {
 		if s.exec(ctx, `SET statement_timeout = `+value) != nil {
 			s.discard()
@@ -125,8 +131,8 @@ func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err 
 type Stall struct {
 	Index string
 	PID   int // of the session for whose older snapshot the build waits, or 0
-	// OnLock says that the session itself waits for an advisory lock. An election follower of the
-	// first release does so until it stops.
+	// OnLock says that the session itself waits for an advisory lock. An election follower of
+	// 0.1.0 (d18ce92) does so until it stops.
 	OnLock bool
 }
 
@@ -137,6 +143,7 @@ func Stalled(ctx context.Context, db DB, name string, files fs.FS) (stall Stall,
 	if d, err := dialect.Of(db.DriverName()); d != dialect.Postgres {
 		return stall, err
 	}
+
 	err = withMigrator(ctx, db, name, files, func(m *migrator) error {
 		for _, f := range m.files {
 			for _, s := range f.statements {
@@ -150,6 +157,7 @@ func Stalled(ctx context.Context, db DB, name string, files fs.FS) (stall Stall,
 				}
 			}
 		}
+
 		// Unlike pg_stat_activity, pg_locks also shows the waits of other roles.
 		return m.conn.QueryRowContext(ctx, `SELECT current_locker_pid, EXISTS (SELECT FROM pg_locks l
 				WHERE l.pid = current_locker_pid AND locktype = 'advisory' AND NOT granted)
@@ -157,6 +165,7 @@ func Stalled(ctx context.Context, db DB, name string, files fs.FS) (stall Stall,
 			WHERE datname = current_database() AND index_relid = to_regclass($1)
 			AND phase = 'waiting for old snapshots'`, stall.Index).Scan(&stall.PID, &stall.OnLock)
 	})
+
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return Stall{}, err
 	}

@@ -20,6 +20,7 @@ func (m *migrator) isolated(ctx context.Context, f *file, first bool, run func()
 	if m.builtin {
 		return run()
 	}
+
 	if m.dialect == dialect.SQLite {
 		restore, err := m.saveSQLite(ctx, f)
 		if err != nil {
@@ -27,6 +28,7 @@ func (m *migrator) isolated(ctx context.Context, f *file, first bool, run func()
 		}
 		return errors.Join(run(), restore(context.WithoutCancel(ctx)))
 	}
+
 	if !first {
 		if err := m.connect(ctx); err != nil {
 			return err
@@ -35,6 +37,7 @@ func (m *migrator) isolated(ctx context.Context, f *file, first bool, run func()
 			return err
 		}
 	}
+
 	defer m.discard()
 	defer m.leave(ctx)
 	m.chains = m.dialect == dialect.Postgres
@@ -70,6 +73,7 @@ var ledgerSettings = map[dialect.Dialect][]string{
 	dialect.MySQL:    {"role", "character_set_client", "collation_connection", "sql_select_limit"},
 }
 
+// readSettings returns the current values of ledgerSettings.
 func (m *migrator) readSettings(ctx context.Context) ([]string, error) {
 	names := ledgerSettings[m.dialect]
 	values := make([]string, len(names))
@@ -84,6 +88,7 @@ func (m *migrator) readSettings(ctx context.Context) ([]string, error) {
 		}
 		columns, dest = append(columns, column), append(dest, &values[i])
 	}
+
 	err := m.conn.QueryRowContext(ctx, `SELECT `+strings.Join(columns, ", ")+` LIMIT 1`).Scan(dest...)
 	return values, err
 }
@@ -118,6 +123,7 @@ func (m *migrator) onOwnSettings(ctx context.Context, fn func() error) error {
 	if m.baseline == nil {
 		return fn()
 	}
+
 	current, err := m.readSettings(ctx)
 	if err == nil {
 		err = m.changeSettings(ctx, current, m.baseline)
@@ -158,6 +164,7 @@ func (m *migrator) saveSQLite(ctx context.Context, f *file) (restore func(contex
 		if name == "" {
 			continue
 		}
+
 		query := `PRAGMA ` + m.quote(name)
 		if name == "case_sensitive_like" { // it cannot be read
 			query = `SELECT 'a' NOT LIKE 'A'`
@@ -170,6 +177,7 @@ func (m *migrator) saveSQLite(ctx context.Context, f *file) (restore func(contex
 			return nil, err
 		}
 	}
+
 	before, err := m.sqliteRemovals(ctx)
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, guardTimeout)
@@ -180,12 +188,14 @@ func (m *migrator) saveSQLite(ctx context.Context, f *file) (restore func(contex
 				failures = errors.Join(failures, fmt.Errorf("after %s: %s: %w", f.name, query, err))
 			}
 		}
+
 		for _, query := range pragmas {
 			run(query)
 		}
 		if len(pragmas) > 0 {
 			run(`SELECT count(*) FROM main.sqlite_master`) // an exclusive locking mode ends with a read
 		}
+
 		after, err := m.sqliteRemovals(ctx)
 		for _, query := range after {
 			if !slices.Contains(before, query) {

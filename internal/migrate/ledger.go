@@ -43,6 +43,7 @@ func (m *migrator) readLedger(ctx context.Context) error {
 	if err := m.conn.QueryRowContext(ctx, locate[m.dialect]).Scan(&m.mode, &current, &found); err != nil {
 		return err
 	}
+
 	m.ledger = "nines_migrations"
 	if found.Valid {
 		m.ledger = m.quote(found.String) + ".nines_migrations"
@@ -50,6 +51,7 @@ func (m *migrator) readLedger(ctx context.Context) error {
 		for _, f := range m.files {
 			byName[f.name] = f
 		}
+
 		var name string
 		var r row
 		err := m.each(ctx, m.onLedger(`SELECT file, step, sum FROM %s WHERE name=?`),
@@ -63,6 +65,7 @@ func (m *migrator) readLedger(ctx context.Context) error {
 			return err
 		}
 	}
+
 	// A ledger further down the search path counts only if it already knows these files.
 	started := func(f *file) bool { return len(f.chunks) > 0 && f.matches(1) }
 	if m.known && found != current && !slices.ContainsFunc(m.files, started) {
@@ -71,6 +74,7 @@ func (m *migrator) readLedger(ctx context.Context) error {
 			clear(f.recorded)
 		}
 	}
+
 	m.hasLedger = m.known || (found.Valid && found == current)
 	if !m.hasLedger && current.Valid {
 		m.ledger = m.quote(current.String) + ".nines_migrations"
@@ -78,6 +82,7 @@ func (m *migrator) readLedger(ctx context.Context) error {
 	return nil
 }
 
+// onLedger rebinds query, and puts the ledger's name in place of its %s.
 func (m *migrator) onLedger(query string) string {
 	return fmt.Sprintf(m.dialect.Rebind(query), m.ledger)
 }
@@ -95,6 +100,7 @@ func (m *migrator) createLedger(ctx context.Context) error {
 		}
 		err = m.locked(ctx, create)
 	}
+
 	if err != nil {
 		return fmt.Errorf("create table nines_migrations: %w", err)
 	}
@@ -108,6 +114,7 @@ func (m *migrator) refresh(ctx context.Context, f *file, group []*statement) err
 	if group[0].number == 1 {
 		from = 1
 	}
+
 	delete(f.recorded, 0) // the only row that is ever deleted
 	err := m.each(ctx, m.onLedger(`SELECT step, sum FROM %s WHERE name=? AND file=? AND (step>=? OR step=0)
 		UNION ALL SELECT step, sum FROM %[1]s WHERE name=? AND file=? AND step<=?`),
@@ -119,6 +126,7 @@ func (m *migrator) refresh(ctx context.Context, f *file, group []*statement) err
 	return m.checkEdits(f, group)
 }
 
+// checkEdits returns an error for the first of the statements that was applied with another text.
 func (m *migrator) checkEdits(f *file, statements []*statement) error {
 	for _, s := range statements {
 		if f.edited(s) {
@@ -141,6 +149,7 @@ func (m *migrator) record(ctx context.Context, f *file, statements []*statement)
 	return nil
 }
 
+// insert adds those of the rows that the ledger lacked when it was last read.
 func (m *migrator) insert(ctx context.Context, f *file, rows []row) error {
 	for _, r := range rows {
 		if f.recorded[r.step] != "" {
@@ -159,6 +168,7 @@ func (m *migrator) settle(ctx context.Context, rows map[*file][]row) error {
 	if len(rows) == 0 {
 		return nil
 	}
+
 	err := m.locked(ctx, func() error {
 		if err := m.readLedger(ctx); err != nil {
 			return err
@@ -170,6 +180,7 @@ func (m *migrator) settle(ctx context.Context, rows map[*file][]row) error {
 		}
 		return nil
 	})
+
 	if err != nil {
 		return err
 	}

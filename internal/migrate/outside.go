@@ -26,6 +26,7 @@ func (m *migrator) runOutside(ctx context.Context, f *file, s *statement) error 
 		if err := m.locked(ctx, func() error { return m.claim(ctx, f, group) }); err != nil {
 			return err
 		}
+
 		err := m.retry(ctx, func() error {
 			if built, err := m.recoverIndex(ctx, f, s); built || err != nil {
 				return err
@@ -35,6 +36,7 @@ func (m *migrator) runOutside(ctx context.Context, f *file, s *statement) error 
 		if err != nil {
 			return err
 		}
+
 		f.state.Advance(s.number)
 		return m.write(ctx, func() error {
 			if err := m.refresh(ctx, f, group); err != nil || f.done(s) {
@@ -46,6 +48,7 @@ func (m *migrator) runOutside(ctx context.Context, f *file, s *statement) error 
 			return m.record(ctx, f, group)
 		})
 	}
+
 	if m.dialect == dialect.Postgres {
 		return m.guarded(ctx, run)
 	}
@@ -66,6 +69,7 @@ func (m *migrator) unbounded(ctx context.Context, fn func() error) error {
 	if !m.builtin || m.dialect != dialect.Postgres {
 		return fn()
 	}
+
 	var name, value, lift, restore string
 	err := m.each(ctx, `SELECT name, setting FROM pg_settings WHERE setting <> '0' AND name IN `+timeouts,
 		nil, []any{&name, &value}, func() {
@@ -83,6 +87,7 @@ func (m *migrator) unbounded(ctx context.Context, fn func() error) error {
 		}
 		return err
 	}
+
 	if err = m.exec(ctx, lift); err == nil {
 		err = fn()
 	}
@@ -103,10 +108,12 @@ func (m *migrator) guarded(ctx context.Context, fn func(context.Context) error) 
 	}
 	m.guarding = true
 	defer func() { m.guarding = false }()
+
 	// Behind a pooler, callers that kept their server connections could leave none for the guard.
 	if err := m.unchain(ctx); err != nil {
 		return err
 	}
+
 	dial, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
 	conn, err := m.db.Conn(dial)
@@ -114,6 +121,7 @@ func (m *migrator) guarded(ctx context.Context, fn func(context.Context) error) 
 		return fmt.Errorf("the migration needs a second connection for its lock: %w", err)
 	}
 	defer conn.Close()
+
 	guard := &session{dialect: m.dialect, conn: conn, lock: "outside." + m.lock, yields: m.yields}
 	return guard.locked(ctx, func() error {
 		held, release := context.WithCancel(ctx)
@@ -131,6 +139,7 @@ func (m *migrator) guarded(ctx context.Context, fn func(context.Context) error) 
 			}
 			lost = fmt.Errorf("the migration lock was lost: %w", lost)
 		})
+
 		err := fn(held)
 		release()
 		wg.Wait()
@@ -149,8 +158,10 @@ func (m *migrator) recoverIndex(ctx context.Context, f *file, s *statement) (bui
 	if match == nil || m.dialect != dialect.Postgres || f.done(s) {
 		return false, nil
 	}
+
 	tokens := func(i int) int { return strings.Count(match[i], " ") }
 	index, table := s.Tokens[tokens(1)], strings.Join(s.Tokens[tokens(0)-tokens(2):tokens(0)], "")
+
 	var valid, building bool
 	err = m.conn.QueryRowContext(ctx, `SELECT indexrelid::regclass::text, indisvalid,
 		EXISTS (SELECT FROM pg_stat_progress_create_index
@@ -158,6 +169,7 @@ func (m *migrator) recoverIndex(ctx context.Context, f *file, s *statement) (bui
 		FROM pg_index JOIN pg_class c ON c.oid = indexrelid
 		WHERE relkind = 'i' AND indrelid = to_regclass($1) AND relname = (parse_ident($2))[1]::name`,
 		table, index).Scan(&index, &valid, &building)
+
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 	case err != nil:
@@ -172,6 +184,7 @@ func (m *migrator) recoverIndex(ctx context.Context, f *file, s *statement) (bui
 			return false, fmt.Errorf("drop the invalid index %s: %w", index, err)
 		}
 	}
+
 	return false, m.write(ctx, func() error { return m.markStarted(ctx, f, s) })
 }
 

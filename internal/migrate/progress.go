@@ -26,6 +26,7 @@ func (p *progress) report(log *slog.Logger, name string) (stop func()) {
 	if log == nil {
 		return func() {}
 	}
+
 	began := time.Now()
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -36,6 +37,7 @@ func (p *progress) report(log *slog.Logger, name string) (stop func()) {
 				return
 			case <-time.After(wait):
 			}
+
 			log := log.With("schema", name, "elapsed", time.Since(began).Round(time.Second).String())
 			if place := p.place.Load(); place != nil {
 				log.Info("migration is running", *place...)
@@ -44,6 +46,7 @@ func (p *progress) report(log *slog.Logger, name string) (stop func()) {
 			}
 		}
 	})
+
 	return func() {
 		close(done)
 		wg.Wait()

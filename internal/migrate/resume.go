@@ -11,12 +11,14 @@ import (
 	"github.com/nines-go/nines/internal/migrate/script"
 )
 
-// sqlitePatience is how long an SQLite file must make no progress before it counts as interrupted.
-// SQLite has no lock that outlasts a transaction, so its owner may merely be between two.
-const sqlitePatience = time.Second
+// sqliteStallTimeout is how long an SQLite file must make no progress before it counts as
+// interrupted. SQLite has no lock that outlasts a transaction, so its owner may merely be between
+// two.
+const sqliteStallTimeout = time.Second
 
 func (s *statement) index() int { return s.number - 1 }
 
+// trackState begins to follow the session state, for a connection that has run nothing of f.
 func (f *file) trackState(d dialect.Dialect) {
 	parsed := make([]script.Statement, len(f.statements))
 	for i, s := range f.statements {
@@ -40,10 +42,12 @@ func (m *migrator) rebuild(ctx context.Context, f *file, group []*statement) err
 	if next.index() <= f.state.Next() {
 		return nil
 	}
+
 	repeat, err := f.state.Rebuild(next.index())
 	if err != nil {
 		return m.refuse(ctx, f, group, m.failed(f, next, err))
 	}
+
 	send := func() error {
 		for len(repeat) > 0 {
 			s := f.statements[repeat[0]]
@@ -55,6 +59,7 @@ func (m *migrator) rebuild(ctx context.Context, f *file, group []*statement) err
 		}
 		return nil
 	}
+
 	// The inputs of a repeated statement are intact only if the file has not advanced.
 	err = m.locked(ctx, func() error {
 		if err := m.claim(ctx, f, group); err != nil || m.dialect != dialect.Postgres {
@@ -73,7 +78,8 @@ func (m *migrator) rebuild(ctx context.Context, f *file, group []*statement) err
 
 // refuse returns refusal, unless it turns out that another caller is still running the file.
 func (m *migrator) refuse(ctx context.Context, f *file, group []*statement, refusal error) error {
-	// Counting checks instead of time leaves out a stall of the machine, which stops the owner too.
+	// This counts checks instead of measuring the time, so that a stall of the machine, which stops
+	// the owner too, does not count.
 	const checks = 10
 	for n := 0; ; n++ {
 		late := m.dialect != dialect.SQLite || n == checks
@@ -83,8 +89,9 @@ func (m *migrator) refuse(ctx context.Context, f *file, group []*statement, refu
 		if late {
 			return refusal
 		}
+
 		select {
-		case <-time.After(sqlitePatience / checks):
+		case <-time.After(sqliteStallTimeout / checks):
 		case <-ctx.Done():
 			return errors.Join(ctx.Err(), refusal)
 		}
@@ -98,6 +105,7 @@ func (m *migrator) checkLastID(ctx context.Context, f *file, s *statement) error
 	if lost == nil || m.dialect != dialect.MySQL || !s.ReadsLastID() {
 		return nil
 	}
+
 	var set bool
 	if err := m.conn.QueryRowContext(ctx, `SELECT LAST_INSERT_ID() <> 0`).Scan(&set); err != nil || set {
 		return err

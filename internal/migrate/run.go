@@ -17,7 +17,8 @@ func (m *migrator) runFile(ctx context.Context, f *file) error {
 			(previous.last == s.first && !previous.Outside && !s.Outside && m.dialect != dialect.MySQL)
 	}
 	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
-	// Callers take turns between transactions, unless the next one could not rebuild the session.
+	// Callers may alternate between transactions, unless the next one could not rebuild the
+	// session. A file with such state and several transactions therefore holds a lock throughout.
 	if i := f.state.FirstFragile(); i >= 0 && m.dialect == dialect.Postgres {
 		for ; i+1 < len(f.statements); i++ {
 			if !joined(f.statements[i], f.statements[i+1]) {
@@ -54,6 +55,7 @@ func (m *migrator) runGroup(ctx context.Context, f *file, group []*statement) er
 		if f.allDone(group) {
 			return m.checkEdits(f, group)
 		}
+
 		err := m.rebuild(ctx, f, group)
 		if err == nil {
 			err = m.runPending(ctx, f, group)
@@ -64,6 +66,7 @@ func (m *migrator) runGroup(ctx context.Context, f *file, group []*statement) er
 	}
 }
 
+// runPending runs a group in the way that it needs: in a transaction, outside one, or divided.
 func (m *migrator) runPending(ctx context.Context, f *file, group []*statement) error {
 	switch {
 	case group[0].Outside:
@@ -71,10 +74,12 @@ func (m *migrator) runPending(ctx context.Context, f *file, group []*statement) 
 	case m.upgrade && m.dialect == dialect.Postgres && len(group) == 1 && group[0].blockingIndex() != nil:
 		return m.runIndex(ctx, f, group[0])
 	}
+
 	err := m.locked(ctx, func() error { return m.runInside(ctx, f, group) })
 	if err == nil {
 		f.state.Advance(group[len(group)-1].number)
 	}
+
 	// PostgreSQL reports a statement that needs a transaction of its own, or none. The attempt has
 	// been rolled back.
 	implicit := func(s *statement) bool { return !s.Explicit }
@@ -112,9 +117,11 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 	record := func(part []*statement) error {
 		return m.onOwnSettings(ctx, func() error { return m.record(ctx, f, part) })
 	}
+
 	if err := m.claim(ctx, f, group); err != nil {
 		return err
 	}
+
 	if m.dialect != dialect.MySQL {
 		// Recording comes first because a statement may make the transaction read-only.
 		if err := record(group); err != nil {
@@ -122,6 +129,7 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 		}
 		return m.send(ctx, f, group)
 	}
+
 	// The last statement may be DDL, which commits the others even if it fails.
 	last := len(group) - 1
 	for _, part := range [][]*statement{group[:last], group[last:]} {
@@ -136,13 +144,14 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 }
 
 // send executes the statements that are not done. It also repeats those, such as SET LOCAL, whose
-// effect ended because the first release committed after each statement.
+// effect ended because 0.1.0 (d18ce92) committed after each statement.
 func (m *migrator) send(ctx context.Context, f *file, statements []*statement) error {
 	slow := false
 	for _, s := range statements {
 		if s.Control || (f.done(s) && !f.state.Local(s.index())) || !f.state.Send(s.index()) {
 			continue
 		}
+
 		m.progress.at(f, s)
 		err := m.checkLastID(ctx, f, s)
 		switch optional := m.upgrade && optionalIndex.MatchString(s.SQL); {

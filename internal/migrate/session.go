@@ -20,8 +20,9 @@ type session struct {
 	conn    *sql.Conn
 	lock    string
 
-	// yields is for the project's own schemas, which change while other nodes use them. The session
-	// gives up on a table lock after a moment and tries again later, and has no statement timeout.
+	// yields is for the project's own schemas, which change while other nodes use them. DDL that
+	// waits for a table makes every other session wait behind it. The session therefore gives up on
+	// a table lock after a moment and tries again later. It has no statement timeout.
 	yields       bool
 	serializable bool     // the default isolation level of a MySQL connection
 	cleanup      []string // statements that undo enter
@@ -66,6 +67,7 @@ func (s *session) each(ctx context.Context, query string, args, dest []any, fn f
 		return err
 	}
 	defer rows.Close()
+
 	for rows.Next() {
 		if err := rows.Scan(dest...); err != nil {
 			return err
@@ -89,6 +91,7 @@ func (s *session) enter(ctx context.Context) error {
 	if s.dialect != dialect.MySQL {
 		return nil
 	}
+
 	var name, value string
 	var changes []string
 	own := map[string]string{"lock_wait_timeout": "2", "max_statement_time": "0"}
@@ -102,11 +105,13 @@ func (s *session) enter(ctx context.Context) error {
 				s.cleanup = append(s.cleanup, `SET SESSION `+name+` = `+value)
 			}
 		})
+
 	for _, change := range changes {
 		if err == nil {
 			err = s.exec(ctx, change)
 		}
 	}
+
 	if err == nil {
 		err = s.retry(ctx, func() error { // a wait in the server would be subject to timeouts
 			var got sql.NullBool
@@ -116,6 +121,7 @@ func (s *session) enter(ctx context.Context) error {
 			return errBusy
 		})
 	}
+
 	if err != nil {
 		return fmt.Errorf("lock: %w", err)
 	}
@@ -128,6 +134,7 @@ func (s *session) leave(ctx context.Context) {
 	if s.chained && s.exec(ctx, `ROLLBACK; `+beginPostgres) != nil {
 		s.discard()
 	}
+
 	if s.dialect != dialect.MySQL {
 		return
 	}
@@ -169,6 +176,7 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 			}
 			return err
 		}
+
 		busy = err
 		select {
 		case <-time.After(delay):
@@ -178,7 +186,8 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 	}
 }
 
-// A stricter level would take the snapshot before the lock and hide the last holder's rows.
+// beginPostgres sets the isolation level, because a stricter one would take the snapshot before the
+// lock and hide the last holder's rows.
 const beginPostgres = `BEGIN ISOLATION LEVEL READ COMMITTED`
 
 // begin starts a transaction that excludes other callers.
@@ -219,6 +228,7 @@ func (s *session) locked(ctx context.Context, fn func() error) error {
 			commit = `SET CONSTRAINTS ALL IMMEDIATE; COMMIT; ` + next
 			rollback = `ROLLBACK; ` + next
 		}
+
 		if err == nil {
 			err = fn()
 		}
@@ -228,6 +238,7 @@ func (s *session) locked(ctx context.Context, fn func() error) error {
 		if err == nil {
 			s.carried = ""
 		}
+
 		// Even a canceled BEGIN may have taken effect.
 		if err != nil && s.exec(context.WithoutCancel(ctx), rollback) != nil {
 			s.chained = false
@@ -241,6 +252,7 @@ func (s *session) unchain(ctx context.Context) error {
 	if !s.chained {
 		return nil
 	}
+
 	var name, value, reset string
 	if s.pooled {
 		err := s.each(ctx, `SELECT name, quote_literal(setting) FROM pg_settings
@@ -253,6 +265,7 @@ func (s *session) unchain(ctx context.Context) error {
 			return err
 		}
 	}
+
 	s.chained = false
 	return s.exec(ctx, reset+`COMMIT`)
 }
@@ -276,6 +289,7 @@ func (s *session) tryAdvisoryLock(ctx context.Context) error {
 	if !got {
 		return errBusy
 	}
+
 	if s.yields {
 		err := s.exec(ctx, `SELECT set_config(name, CASE name WHEN 'lock_timeout' THEN '2s' ELSE '0' END, true)
 			FROM pg_settings WHERE name IN `+timeouts)

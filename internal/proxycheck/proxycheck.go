@@ -32,6 +32,7 @@ func Direct(r *http.Request) error {
 			}
 		}
 	}
+
 	// A bare proxy_pass in nginx adds no header and rewrites Host. The version is its only trace.
 	if r.ProtoMajor == 1 && r.ProtoMinor == 0 {
 		return fmt.Errorf("the request uses %s, as a proxy such as nginx does", r.Proto)
@@ -53,6 +54,7 @@ func Local(r *http.Request) error {
 			return fmt.Errorf("the request comes from a page at %q", origin)
 		}
 	}
+
 	return Direct(r)
 }
 
@@ -63,6 +65,7 @@ func isLoopback(hostport string) bool {
 		host = h
 	}
 	host = strings.Trim(host, "[]")
+
 	if addr, err := netip.ParseAddr(host); err == nil {
 		return addr.Unmap().IsLoopback()
 	}

@@ -36,10 +36,12 @@ func Wrap(nc net.Conn) net.Conn {
 	if !ok || !supported {
 		return nc
 	}
+
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return nc
 	}
+
 	c := &Conn{Conn: nc, raw: raw}
 	c.read.attempt, c.write.attempt = c.attemptRead, c.attemptWrite
 	return c
@@ -64,9 +66,11 @@ func (c *Conn) Read(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
+
 	op := &c.read
 	op.mu.Lock()
 	defer op.mu.Unlock()
+
 	n, err := c.run("read", op, b, c.raw.Read)
 	if n == 0 && err == nil {
 		return 0, io.EOF
@@ -74,6 +78,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// attemptRead is the function for syscall.RawConn.Read. It returns false to wait for data.
 func (c *Conn) attemptRead(fd uintptr) bool {
 	for op := &c.read; ; {
 		switch n, err := receive(fd, op.b); err {
@@ -106,10 +111,13 @@ var batches = sync.Pool{New: func() any { return new([]byte) }}
 func (c *Conn) Batch(fn func() error) error {
 	batch := batches.Get().(*[]byte)
 	defer batches.Put(batch)
+
 	c.write.mu.Lock()
 	*batch, c.batch = (*batch)[:0], batch
 	c.write.mu.Unlock()
+
 	err := fn()
+
 	c.write.mu.Lock()
 	defer c.write.mu.Unlock()
 	c.batch = nil
@@ -119,10 +127,13 @@ func (c *Conn) Batch(fn func() error) error {
 	return err
 }
 
+// writeLocked writes the kept bytes and then b. With noWait, it keeps what does not fit. While
+// older bytes are still kept, it keeps all of b, which preserves their order.
 func (c *Conn) writeLocked(b []byte) (int, error) {
 	if err := c.flushLocked(); err != nil {
 		return 0, err
 	}
+
 	n := 0
 	if len(c.kept) == 0 {
 		var err error
@@ -134,6 +145,8 @@ func (c *Conn) writeLocked(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// attemptWrite is the function for syscall.RawConn.Write. It returns false to wait for room, which
+// it never does with noWait.
 func (c *Conn) attemptWrite(fd uintptr) bool {
 	for op := &c.write; op.n < len(op.b); {
 		switch n, err := Send(fd, op.b[op.n:]); err {
@@ -170,6 +183,7 @@ func (c *Conn) flushLocked() error {
 	if len(c.kept) == 0 {
 		return nil
 	}
+
 	n, err := c.run("write", &c.write, c.kept, c.raw.Write)
 	c.kept = c.kept[n:]
 	if len(c.kept) == 0 {
@@ -183,8 +197,10 @@ func (c *Conn) run(name string, op *operation, b []byte, poll func(func(uintptr)
 	op.b = b
 	op.n = 0
 	op.err = nil
+
 	err := poll(op.attempt)
 	op.b = nil
+
 	if e, ok := err.(*net.OpError); ok {
 		e.Op = name
 	} else if op.err != nil {

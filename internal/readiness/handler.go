@@ -29,12 +29,15 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// serveReady responds with the readiness of the node. It lists the failed checks of a node that is
+// not ready, or with verbose all checks of any node.
 func (h Handler) serveReady(w http.ResponseWriter, r *http.Request, verbose bool) {
 	run := h.Monitor.Probe
 	if verbose {
 		run = h.Monitor.Examine
 	}
 	results, ready := run(r.Context())
+
 	if !ready {
 		w.Header().Set("Retry-After", "2")
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -42,6 +45,7 @@ func (h Handler) serveReady(w http.ResponseWriter, r *http.Request, verbose bool
 		fmt.Fprintln(w, "ok")
 		return
 	}
+
 	describe := h.Describe(r)
 	for _, result := range results {
 		text := "warning"

@@ -1,4 +1,4 @@
-// Package readiness runs a node's health checks and answers readiness probes. The console and
+// Package readiness runs a node's health checks and responds to readiness probes. The console and
 // nines.Health share it.
 package readiness
 
@@ -48,8 +48,8 @@ const (
 	Required               // the node is not ready
 	Advisory               // none
 
-	// amongPeers is for a check that only tells nodes apart. It is Compared, or Advisory in a process
-	// that can have no peers. Programs cannot choose it.
+	// amongPeers is for a check that serves only to compare nodes. It is Compared, or Advisory in a
+	// process that can have no peers. Programs cannot choose it.
 	amongPeers
 )
 
@@ -116,6 +116,7 @@ func NewMonitor(node Node, checks []Check, log *slog.Logger) *Monitor {
 		}
 		m.checks = append(m.checks, newRunner(c, log))
 	}
+
 	if m.arbiter != nil {
 		m.arbiter.AddChecks(m)
 	}
@@ -137,6 +138,8 @@ func (m *Monitor) Examine(ctx context.Context) (results []Result, ready bool) {
 	return m.run(ctx, Timeout+Timeout/10, true)
 }
 
+// run starts the checks, waits for them for at most wait, and judges their latest results. With
+// all, that includes the Advisory checks.
 func (m *Monitor) run(ctx context.Context, wait time.Duration, all bool) (results []Result, ready bool) {
 	var pending []<-chan struct{}
 	for _, c := range m.checks {
@@ -144,6 +147,7 @@ func (m *Monitor) run(ctx context.Context, wait time.Duration, all bool) (result
 			pending = append(pending, done)
 		}
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for _, done := range pending {
@@ -158,6 +162,7 @@ func (m *Monitor) run(ctx context.Context, wait time.Duration, all bool) (result
 		results = append(results, Result{"cluster", m.node.Check(ctx)})
 		ready = !results[0].Failed()
 	}
+
 	compare := false
 	for _, c := range m.checks {
 		s := c.state()
@@ -170,9 +175,12 @@ func (m *Monitor) run(ctx context.Context, wait time.Duration, all bool) (result
 			compare = compare || s.effect == Compared
 		}
 	}
+
 	if ready && inflight.Draining(ctx) {
 		return append(results, Result{"server", errDraining}), false
 	}
+
+	// A fault that all nodes share must not make all of them unready.
 	if ready && compare {
 		ready = m.arbiter != nil && !m.arbiter.Outclassed()
 	}
@@ -186,6 +194,7 @@ func (m *Monitor) Ready(ctx context.Context, redact func(string) string) error {
 	if ready {
 		return nil
 	}
+
 	var errs []error
 	for _, r := range results {
 		if r.Failed() {
@@ -220,6 +229,7 @@ func (m *Monitor) Health() (h serving.Health) {
 			lasting = lasting || time.Since(s.since) >= noticeTime
 		}
 	}
+
 	if !lasting {
 		h.Faults = nil
 	}

@@ -61,6 +61,7 @@ func (r *runner) start(ctx context.Context, spacing time.Duration, advisory bool
 	if r.Run == nil || (r.latest.effect == Advisory && !advisory) {
 		return nil
 	}
+
 	// A run that hangs may never return although the dependency has recovered. Further runs follow
 	// ever more slowly, so that they do not pile up.
 	spacing = max(spacing, time.Duration(r.abandoned)*Timeout)
@@ -89,26 +90,31 @@ func (r *runner) run(ctx context.Context) {
 		r.finish(err, 0)
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.abandoned--
 }
 
-// finish records the result of the run that is in flight.
+// finish records the result of the run that is in flight. abandoned is 1 if that run has not
+// returned, and otherwise 0.
 func (r *runner) finish(err error, abandoned int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	s := &r.latest
 	// The first result keeps the time of the start: a new node may be the first to see that an
 	// outage has ended.
 	if health.Ready(err) != health.Ready(s.err) && s.err != errNoResult {
 		s.since = time.Now() // not the start of the run: the checks of the peers take as long
 	}
+
 	s.err = err
 	if health.Ready(err) {
 		s.effect = r.Effect
 	}
 	s.refused = !health.Ready(err) && (s.refused || refusedByAnotherHost(err))
+
 	r.abandoned += abandoned
 	close(r.done)
 	r.done = nil

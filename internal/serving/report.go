@@ -54,6 +54,7 @@ func NewSet(names []string, limit int) Set {
 	for i, name := range names {
 		digests[i] = string(digest(name))
 	}
+
 	slices.Sort(digests)
 	digests = slices.Compact(digests)
 	return Set(strings.Join(digests[:min(len(digests), limit)], ""))

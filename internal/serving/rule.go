@@ -20,7 +20,7 @@ type Process struct {
 // A Verdict is the result of Decide. Both lists are sorted IDs.
 type Verdict struct {
 	// Group is the serving group, whose members are all linked to each other. Only they lead, relay
-	// the outbox and use caches. Every other process yields.
+	// the outbox and use caches. Every other process yields, which means that it stops serving.
 	Group []string
 	// Ready is the part of Group that should receive requests.
 	Ready []string
@@ -28,14 +28,15 @@ type Verdict struct {
 
 // Decide applies the serving rule to the processes that are known to run:
 //
-//  1. A process is fit unless it is Unable or a process of the same role would serve better.
+//  1. A process is healthy unless it is Unable or a process of the same role would serve better.
+//     A healthy process can thus have faults.
 //  2. Groups are grown from the processes by adding each one that is linked to all members so far,
-//     fit ones first.
-//  3. The group with the most fit processes that take requests serves. Ties go to the group with
-//     the most fit inferred workers, then to the one with the most fit processes, and then to the
-//     one with the oldest process.
-//  4. The fit members of that group are ready, except for an inferred worker in whose place a web
-//     node would serve better.
+//     healthy ones first.
+//  3. The group with the most healthy processes that take requests serves. Ties go to the group
+//     with the most healthy inferred workers, then to the one with the most healthy processes, and
+//     then to the one with the oldest process.
+//  4. The healthy members of that group are ready, except for an inferred worker in whose place a
+//     web node would serve better.
 //
 // silent is the number of members whose state is unknown. They may all be healthy, so a process
 // with faults is ready only in a group that outnumbers them.
@@ -44,12 +45,14 @@ type Verdict struct {
 // all processes share makes none of them unready.
 func Decide(processes []Process, silent int) Verdict {
 	all := rank(processes)
+
 	var best []candidate
 	grouped := make([]bool, len(all))
 	for seed := range all {
 		if grouped[seed] {
 			continue
 		}
+
 		group := append(make([]candidate, 0, len(all)), all[seed])
 		for i, c := range all {
 			if i != seed && !slices.ContainsFunc(group, c.apartFrom) {
@@ -57,14 +60,16 @@ func Decide(processes []Process, silent int) Verdict {
 				grouped[i] = true
 			}
 		}
+
 		if best == nil || compareGroups(group, best) > 0 {
 			best = group
 		}
 	}
+
 	var v Verdict
 	for _, c := range best {
 		v.Group = append(v.Group, c.ID)
-		if c.fit && (c.Faults == "" || (len(best) > silent && !slices.ContainsFunc(processes, c.yieldsToWebNode))) {
+		if c.healthy && (c.Faults == "" || (len(best) > silent && !slices.ContainsFunc(processes, c.givesWayToWebNode))) {
 			v.Ready = append(v.Ready, c.ID)
 		}
 	}
@@ -76,8 +81,8 @@ func Decide(processes []Process, silent int) Verdict {
 // candidate is a process with the result of the rule's first step.
 type candidate struct {
 	Process
-	digest Set // empty if no process misses a link
-	fit    bool
+	digest  Set // empty if no process misses a link
+	healthy bool
 }
 
 // rank returns the processes in the order in which they join a group.
@@ -85,15 +90,16 @@ func rank(processes []Process) []candidate {
 	all := make([]candidate, len(processes))
 	split := slices.ContainsFunc(processes, func(p Process) bool { return p.Apart != "" })
 	for i, p := range processes {
-		outclassed := p.Faults != "" && slices.ContainsFunc(processes, p.worseThan)
-		all[i] = candidate{Process: p, fit: !p.Unable && !outclassed}
+		hasBetterPeer := p.Faults != "" && slices.ContainsFunc(processes, p.worseThan)
+		all[i] = candidate{Process: p, healthy: !p.Unable && !hasBetterPeer}
 		if split {
 			all[i].digest = digest(p.ID)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b candidate) int {
-		return cmp.Or(b.fitForRequests()-a.fitForRequests(), b.fitInferred()-a.fitInferred(),
-			count(b.fit)-count(a.fit), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(b.healthyWeb()-a.healthyWeb(), b.healthyInferred()-a.healthyInferred(),
+			count(b.healthy)-count(a.healthy), cmp.Compare(a.ID, b.ID))
 	})
 	return all
 }
@@ -103,10 +109,10 @@ func (p Process) worseThan(other Process) bool {
 	return p.SameRole(other.Report) && p.lessHealthy(other)
 }
 
-// yieldsToWebNode reports whether p is an inferred worker, which may take requests after all, and
-// other is a healthier web node. That does not make p unfit, because nodes that ignore
-// Report.Inferred must choose the same group.
-func (p Process) yieldsToWebNode(other Process) bool {
+// givesWayToWebNode reports whether p is an inferred worker, which may take requests after all, and
+// other is a healthier web node. That does not change the result of the rule's first step for p,
+// because nodes that ignore Report.Inferred must choose the same group.
+func (p Process) givesWayToWebNode(other Process) bool {
 	return p.Inferred && !other.Worker && p.lessHealthy(other)
 }
 
@@ -122,24 +128,25 @@ func (c candidate) apartFrom(other candidate) bool {
 	return c.Apart.has(other.digest) || other.Apart.has(c.digest)
 }
 
-func (c candidate) fitForRequests() int { return count(c.fit && !c.Worker) }
-func (c candidate) fitInferred() int    { return count(c.fit && c.Inferred) }
+func (c candidate) healthyWeb() int      { return count(c.healthy && !c.Worker) }
+func (c candidate) healthyInferred() int { return count(c.healthy && c.Inferred) }
 
 // compareGroups returns a positive number if group a should serve rather than b.
 func compareGroups(a, b []candidate) int {
-	score := func(group []candidate) (web, inferred, fit int, oldest string) {
+	score := func(group []candidate) (web, inferred, healthy int, oldest string) {
 		oldest = group[0].ID
 		for _, c := range group {
-			web += c.fitForRequests()
-			inferred += c.fitInferred()
-			fit += count(c.fit)
+			web += c.healthyWeb()
+			inferred += c.healthyInferred()
+			healthy += count(c.healthy)
 			oldest = min(oldest, c.ID)
 		}
-		return web, inferred, fit, oldest
+		return web, inferred, healthy, oldest
 	}
-	webA, inferredA, fitA, oldestA := score(a)
-	webB, inferredB, fitB, oldestB := score(b)
-	return cmp.Or(webA-webB, inferredA-inferredB, fitA-fitB, cmp.Compare(oldestB, oldestA))
+
+	webA, inferredA, healthyA, oldestA := score(a)
+	webB, inferredB, healthyB, oldestB := score(b)
+	return cmp.Or(webA-webB, inferredA-inferredB, healthyA-healthyB, cmp.Compare(oldestB, oldestA))
 }
 
 func count(b bool) int {

@@ -52,6 +52,7 @@ func (x Syntax) Next(s string) (Kind, int) {
 	mysql := x.Dialect == dialect.MySQL
 	postgres := x.Dialect == dialect.Postgres
 	n := 1
+
 	switch c := s[0]; {
 	case c <= ' ':
 		return Space, 1
@@ -75,16 +76,20 @@ func (x Syntax) Next(s string) (Kind, int) {
 	case !inWord(c):
 		return Symbol, 1
 	}
+
 	for n < len(s) && inWord(s[n]) {
 		n++
 	}
 	return Word, n
 }
 
+// inWord reports whether c can be part of a Word.
 func inWord(c byte) bool {
 	return ('a' <= c|0x20 && c|0x20 <= 'z') || ('0' <= c && c <= '9') || c == '_' || c == '$' || c >= 0x80
 }
 
+// quoted reads a string or an identifier whose opening quote is s[open]. A doubled quote does not
+// end it. With escapes, neither does a quote after a backslash.
 func (x Syntax) quoted(s string, open int, escapes bool) (Kind, int) {
 	for i, quote := open+1, s[open]; i < len(s); i++ {
 		switch {
@@ -100,6 +105,7 @@ func (x Syntax) quoted(s string, open int, escapes bool) (Kind, int) {
 	return Unterminated, open + 1
 }
 
+// between reads a quoted token that has no escapes. s begins with open.
 func between(s, open, end string) (Kind, int) {
 	if i := strings.Index(s[len(open):], end); i >= 0 {
 		return Quoted, len(open) + i + len(end)
@@ -107,11 +113,13 @@ func between(s, open, end string) (Kind, int) {
 	return Unterminated, len(open)
 }
 
+// comment reads a block comment. Only on PostgreSQL do such comments nest.
 func (x Syntax) comment(s string) (Kind, int) {
 	kind := BlockComment
 	if x.Dialect == dialect.MySQL && (strings.HasPrefix(s, "/*!") || strings.HasPrefix(s, "/*M!")) {
 		kind = Executable
 	}
+
 	for i, depth := 2, 1; i+1 < len(s); i++ {
 		switch pair := s[i : i+2]; {
 		case pair == "*/" && depth == 1:

@@ -92,7 +92,7 @@ func (c *Conn) receive(kind byte, number uint64, data []byte) {
 		err = ErrRefused
 	case kind == kindMark:
 		c.marked = true
-	case kind != kindData && kind != kindClose && kind != kindShut:
+	case kind != kindData && kind != kindClose && kind != kindShut: // An unknown kind is ignored.
 	case number != c.received || c.in.len+len(data) > window:
 		err = errLost
 	case kind == kindClose:
@@ -105,6 +105,7 @@ func (c *Conn) receive(kind byte, number uint64, data []byte) {
 	}
 	c.mu.Unlock()
 	c.changed.Broadcast()
+
 	if err == errLost {
 		c.fail(err)
 	} else if err != nil {
@@ -121,6 +122,7 @@ func (c *Conn) end(cause error) bool {
 	}
 	c.mu.Unlock()
 	c.changed.Broadcast()
+
 	if open {
 		c.cancel()
 		c.mux.remove(c)
@@ -135,7 +137,8 @@ func (c *Conn) fail(cause error) {
 	}
 }
 
-// sendEnd sends the last frame, after end.
+// sendEnd sends the last frame, after end. It sends none for a stream that this member has dialed
+// and never written to, because the peer does not know that stream.
 func (c *Conn) sendEnd(kind byte) {
 	c.writing.Lock() // end has interrupted Write
 	defer c.writing.Unlock()
@@ -164,12 +167,14 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 			c.changed.Wait()
 		}
 	}
+
 	read := c.received - uint64(c.in.len)
 	credit := c.err == nil && read-c.credited >= window/4
 	if credit {
 		c.credited = read
 	}
 	c.mu.Unlock()
+
 	if credit {
 		_ = c.send(kindCredit, read, nil)
 	}
@@ -181,6 +186,7 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 func (c *Conn) Write(p []byte) (n int, err error) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
+
 	for n < len(p) {
 		offset, size, err := c.reserve(min(len(p)-n, maxData))
 		if err != nil {
@@ -226,6 +232,7 @@ func (c *Conn) CloseWrite() error {
 	c.shut = true
 	c.mu.Unlock()
 	c.changed.Broadcast() // interrupts Write
+
 	c.writing.Lock()
 	defer c.writing.Unlock()
 	if c.ctx.Err() != nil {
@@ -237,11 +244,13 @@ func (c *Conn) CloseWrite() error {
 // Refuse is like Close, and tells the peer that nothing was done with the stream's data.
 func (c *Conn) Refuse() { c.closeWith(kindRefuse) }
 
+// closeWith drops the unread data, and ends the stream with a frame of the given kind.
 func (c *Conn) closeWith(kind byte) {
 	c.mu.Lock()
 	c.closed = true
 	c.in = queue{}
 	c.mu.Unlock()
+
 	if c.end(net.ErrClosed) {
 		c.sendEnd(kind)
 	}
@@ -279,6 +288,7 @@ func (c *Conn) setDeadline(d *deadline, t time.Time) {
 	if d.timer != nil {
 		d.timer.Stop()
 	}
+
 	*d = deadline{at: t}
 	if d.passed() {
 		c.changed.Broadcast()

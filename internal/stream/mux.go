@@ -15,7 +15,7 @@
 //	shut    The sender writes no more, but still reads. The number is how many bytes it wrote.
 //	mark    The stream may never end by itself.
 //
-// The third release has neither shut nor mark.
+// Release 0.1.1 has neither shut nor mark.
 //
 // Opening a stream costs no round trip. A stream fails if its link loses messages or its peer
 // leaves the cluster.
@@ -46,7 +46,7 @@ const (
 	fromDialer = 0x80
 	headerLen  = 17
 	// maxData leaves room for all headers in 32 KiB, so that a frame fills two TLS records and is a
-	// small allocation. The third release sends up to 32 KiB of data.
+	// small allocation. Release 0.1.1 sends up to 32 KiB of data.
 	maxData = 32<<10 - 512
 	window  = 256 << 10
 
@@ -84,6 +84,7 @@ type inlineHandler interface {
 	HandleInline(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func())
 }
 
+// A key identifies a stream. Both members choose IDs, so dialed keeps theirs apart.
 type key struct {
 	peer   string
 	id     uint64
@@ -110,11 +111,13 @@ func New(members Members, topic string) *Mux {
 	m := &Mux{members: members, topic: topic, conns: map[key]*Conn{}, lastID: rand.Uint64()}
 	m.changed.L = &m.mu
 	m.poster, _ = members.(poster)
+
 	if inline, ok := members.(inlineHandler); ok {
 		inline.HandleInline(topic, m.receive)
 	} else {
 		members.Handle(topic, m.receive)
 	}
+
 	if m.poster != nil {
 		m.poster.HandleLoss(topic, func(peer string, _ uint64) {
 			m.failAll(errLost, func(id string) bool { return id == peer })
@@ -127,6 +130,7 @@ func New(members Members, topic string) *Mux {
 func (m *Mux) Run(ctx context.Context) {
 	changed := make(chan struct{}, 1)
 	defer m.members.Notify(changed)()
+
 	var sweep <-chan time.Time
 	for {
 		select {
@@ -152,6 +156,7 @@ func (m *Mux) failAll(cause error, match func(peer string) bool) {
 	m.mu.Lock()
 	conns := slices.Collect(maps.Values(m.conns))
 	m.mu.Unlock()
+
 	for _, c := range conns {
 		if match(c.peer) {
 			c.fail(cause)
@@ -204,6 +209,7 @@ func (m *Mux) Accept() (net.Conn, error) {
 		}
 		m.changed.Wait()
 	}
+
 	c := m.backlog[0]
 	m.backlog = slices.Delete(m.backlog, 0, 1)
 	return c, nil
@@ -235,8 +241,10 @@ func (m *Mux) receive(_ context.Context, from string, frame []byte) ([]byte, err
 	if len(frame) < headerLen {
 		return nil, fmt.Errorf("stream: a frame of %d bytes is too short", len(frame))
 	}
+
 	kind, number := frame[0]&^fromDialer, binary.BigEndian.Uint64(frame[9:])
 	k := key{from, binary.BigEndian.Uint64(frame[1:]), frame[0]&fromDialer == 0}
+
 	m.mu.Lock()
 	c := m.conns[k]
 	opens := c == nil && !k.dialed && kind == kindData && number == 0
@@ -244,6 +252,7 @@ func (m *Mux) receive(_ context.Context, from string, frame []byte) ([]byte, err
 		c = m.addLocked(k)
 	}
 	m.mu.Unlock()
+
 	if c == nil {
 		return nil, nil
 	}
@@ -262,6 +271,7 @@ func (m *Mux) offer(c *Conn) {
 		go c.Refuse()
 		return
 	}
+
 	m.backlog = append(m.backlog, c)
 	m.changed.Signal()
 }
@@ -276,6 +286,7 @@ func (m *Mux) send(ctx context.Context, k key, kind byte, number uint64, data []
 		_, err := m.members.Request(ctx, k.peer, m.topic, frame) // It may keep frame after ctx ends.
 		return err
 	}
+
 	defer frames.Put(buf)
 	return m.poster.Post(ctx, k.peer, m.topic, frame)
 }
@@ -286,6 +297,7 @@ func (m *Mux) sendEnd(k key, kind byte, written uint64) {
 	if m.poster != nil && m.poster.TryPost(k.peer, m.topic, appendHeader(nil, k, kind, written)) == nil {
 		return
 	}
+
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), controlTimeout)
 		defer cancel()

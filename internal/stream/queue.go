@@ -28,6 +28,7 @@ func (q *queue) read(p []byte) (total int) {
 		n := copy(p[total:], q.blocks[0][q.start:min(maxData, q.start+q.len)])
 		total, q.start = total+n, q.start+n
 		q.len = q.len - n
+
 		if q.start == maxData || q.len == 0 {
 			blocks.Put(q.blocks[0])
 			q.blocks[0] = nil

@@ -36,12 +36,14 @@ func Decode(text []byte) ([]byte, error) {
 		if len(text)%2 != 0 {
 			return nil, errEncoding
 		}
+
 		units := make([]uint16, len(text)/2)
 		for i := range units {
 			units[i] = order.Uint16(text[2*i:])
 		}
 		text = []byte(string(utf16.Decode(units)))
 	}
+
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errEncoding
 	}

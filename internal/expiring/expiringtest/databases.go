@@ -24,8 +24,10 @@ func Open(t testing.TB, driver, dsn string) *nines.DB {
 	plain, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { plain.Close() })
+
 	plain.SetMaxOpenConns(8)
 	plain.SetMaxIdleConns(8)
+
 	db, err := nines.WrapDB(t.Context(), plain)
 	require.NoError(t, err)
 	return db
@@ -58,10 +60,12 @@ func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), 
 		file, _, _ := strings.Cut(dsn, "?")
 		return driver, file + "?_pragma=synchronous(off)"
 	}
+
 	if !lab.AllEngines() {
 		delete(databases, "mariadb")
 		delete(databases, "pgx, simple protocol")
 	}
+
 	for name, create := range databases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -24,6 +24,7 @@ func complete(d dialect.Dialect, outline string) bool {
 	if strings.Count(outline, "(") > strings.Count(outline, ")") {
 		return false
 	}
+
 	closed := strings.HasSuffix(outline, " ; END ") || strings.HasSuffix(outline, " ATOMIC END ")
 	switch d {
 	case dialect.SQLite:
@@ -31,6 +32,7 @@ func complete(d dialect.Dialect, outline string) bool {
 	case dialect.Postgres:
 		return closed || !pgRoutine.MatchString(outline) || !strings.Contains(outline, " BEGIN ATOMIC ")
 	}
+
 	if head := mysqlRoutine.FindString(outline); head != "" {
 		return openBlocks(strings.Fields(outline[len(head):]), inHeader) <= 0
 	}
@@ -62,6 +64,7 @@ func openBlocks(words []string, at place) int {
 			!slices.Contains([]string{"CHARACTER", "CHAR", "RETURNS", "."}, previous) {
 			at = atStart
 		}
+
 		switch {
 		case word == "(":
 			parens++

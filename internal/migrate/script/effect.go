@@ -143,6 +143,7 @@ func (s *Statement) evaluates(table string) repeatability {
 	if readsMoment.MatchString(s.Outline) {
 		result = computed
 	}
+
 	words := strings.Split(s.Outline, " ")
 	for i := range len(s.Tokens) - 1 {
 		isName := words[i] == "?" || len(words[i]) > 1 || (words[i][0] >= 'A' && words[i][0] <= 'Z')
@@ -191,9 +192,11 @@ func (s *Statement) ownEffect(d dialect.Dialect) (e effect) {
 	case d == dialect.SQLite:
 		return s.sqliteEffect()
 	}
+
 	if d == dialect.MySQL && !definesProgram.MatchString(s.Outline) {
 		s.addVariables(&e)
 	}
+
 	if d == dialect.Postgres && !starts("CREATE") && !starts("PREPARE") {
 		for _, m := range setConfig.FindAllStringSubmatch(s.SQL, -1) {
 			e.sets = append(e.sets, setting+strings.ToLower(m[1]))
@@ -211,6 +214,7 @@ func (s *Statement) ownEffect(d dialect.Dialect) (e effect) {
 	return e
 }
 
+// sqliteEffect is the part of ownEffect for the pragmas and attached databases of SQLite.
 func (s *Statement) sqliteEffect() effect {
 	switch name := s.name(attaches); {
 	case s.Explicit && outside[dialect.SQLite].MatchString(s.Outline):
@@ -252,6 +256,7 @@ func (s *Statement) assignments() effect {
 				e.sets = append(e.sets, setting+item.name(setsMySQL))
 				target = max(slices.Index(item.Tokens, "="), 0)
 			}
+
 			value := Statement{Tokens: item.Tokens[target:], Outline: strings.Join(words[start+target:i], " ")}
 			value.addVariables(&e)
 			start = i + 1
@@ -269,6 +274,7 @@ func (s *Statement) addVariables(e *effect) {
 			into = words[i] == "INTO" || (into && words[i] == ",")
 			continue
 		}
+
 		i++
 		switch key := userVariable + unquote(s.Tokens[i]); {
 		case words[i] == "@":

@@ -59,6 +59,7 @@ var versionStart = regexp.MustCompile(`^/\*M?!\d*`)
 func (l *lexer) next(s, previous string, lineStart bool) (kind, int, error) {
 	mysql := l.Dialect == dialect.MySQL
 	syntax := sqltoken.Syntax{Dialect: l.Dialect, Escapes: l.escapes()}
+
 	switch c := s[0]; {
 	case c <= ' ':
 		return space, 1, nil
@@ -77,6 +78,7 @@ func (l *lexer) next(s, previous string, lineStart bool) (kind, int, error) {
 	case mysql && c == '$' && previous == "AS":
 		syntax.Dialect = dialect.Postgres // MySQL has dollar quotes only around a routine's body
 	}
+
 	k, n := syntax.Next(s)
 	switch k {
 	case sqltoken.LineComment:
@@ -91,6 +93,7 @@ func (l *lexer) next(s, previous string, lineStart bool) (kind, int, error) {
 		}
 		return 0, 0, fmt.Errorf("the quote %s is never closed", s[:n])
 	}
+
 	for i := 1; i < n; i++ {
 		if l.atDelimiter(s[i:]) {
 			return bare, i, nil

@@ -78,9 +78,11 @@ func (p *parser) comment(line string, lineStart bool) (int, error) {
 	if strings.Contains(strings.TrimSpace(line), "\r") {
 		return 0, errors.New("a line ends with CR alone: save the file with LF or CRLF line endings")
 	}
+
 	if p.Dialect == dialect.MySQL && p.start >= 0 && tightComment(line) {
 		p.omit = append(p.omit, [2]int{p.pos, p.pos + len(line)})
 	}
+
 	tool, command, ok := marker(line)
 	switch {
 	case p.Tool == "" && prose.MatchString(line) && !strings.HasPrefix(command, "down") &&
@@ -104,6 +106,7 @@ func (p *parser) comment(line string, lineStart bool) (int, error) {
 func (p *parser) noteHeading(comment string) {
 	rest := p.text[p.pos+len(comment):]
 	heading := p.tokens == nil && rollbackHeading.MatchString(comment)
+
 	// A field in the file's header, such as "-- Rollback: not possible", has no SQL to undo.
 	field := strings.Contains(comment, ":") &&
 		(!heading || strings.HasPrefix(strings.TrimSpace(rest), "--"))
@@ -121,6 +124,7 @@ func (p *parser) obey(tool Tool, command, line string) (n int, err error) {
 	if tool != "" {
 		p.Tool = tool
 	}
+
 	switch command {
 	case "up notransaction", "up transaction:false":
 		p.noTransaction = true
@@ -182,6 +186,7 @@ func (p *parser) checkToken(k kind, token string) error {
 			}
 		}
 	}
+
 	withNext := p.text[p.pos:min(p.pos+len(token)+1, len(p.text))]
 	switch {
 	case k == blockComment:

@@ -64,15 +64,19 @@ func Parse(syntax Syntax, tool Tool, text string) (Script, error) {
 	return p.Script, err
 }
 
+// split divides the text into statements. session is the syntax before the file has changed any
+// mode.
 func (p *parser) split(session Syntax) error {
 	if strings.Contains(p.text, "\x00") {
 		return errors.New("the file is binary or UTF-16: save it as UTF-8")
 	}
+
 	for lineStart := true; p.pos < len(p.text); {
 		k, n, err := p.next(p.text[p.pos:], p.previous, lineStart)
 		if err != nil {
 			return err
 		}
+
 		token := p.text[p.pos : p.pos+n]
 		before := len(p.Statements)
 		switch {
@@ -89,12 +93,14 @@ func (p *parser) split(session Syntax) error {
 		if err != nil {
 			return err
 		}
+
 		if len(p.Statements) > before {
 			p.followMode(p.Statements[before], session)
 		}
 		p.pos += n
 		lineStart = (k == space && lineStart) || p.text[p.pos-1] == '\n'
 	}
+
 	if p.inBlock {
 		return errors.New("StatementBegin has no StatementEnd")
 	}
@@ -106,6 +112,7 @@ func (p *parser) delimited() bool {
 	return p.Dialect == dialect.MySQL && (p.delimiter != "" || p.inBlock)
 }
 
+// semicolonEnds reports whether a semicolon at the current position ends the statement.
 func (p *parser) semicolonEnds() bool {
 	outline := p.outline.String()
 	if p.executable || (p.delimited() && strings.Contains(outline, " PACKAGE ")) {
@@ -114,12 +121,14 @@ func (p *parser) semicolonEnds() bool {
 	return complete(p.Dialect, outline)
 }
 
+// setDelimiter handles MySQL's DELIMITER command, and returns how many bytes to skip.
 func (p *parser) setDelimiter() (int, error) {
 	line := firstLine(p.text[p.pos:])
 	fields := strings.Fields(line)
 	if len(fields) < 2 || strings.Contains(strings.TrimSpace(line), "\r") {
 		return 0, errors.New("DELIMITER needs a space, the new delimiter and a line feed")
 	}
+
 	p.delimiter = strings.Trim(fields[1], "'\"`")
 	if p.delimiter == ";" {
 		p.delimiter = ""
@@ -132,6 +141,7 @@ func (p *parser) add(k kind, token string) error {
 	if err := p.checkToken(k, token); err != nil {
 		return err
 	}
+
 	if p.start < 0 {
 		p.start = p.pos
 	}
@@ -142,10 +152,12 @@ func (p *parser) add(k kind, token string) error {
 	if k == versionMark {
 		return nil
 	}
+
 	if (token == `\` && p.Dialect == dialect.Postgres) ||
 		(p.tokens == nil && !p.executable && strings.Contains(`\.#{`, token)) {
 		return fmt.Errorf("%q starts a client command or a template, not SQL: remove the line", token)
 	}
+
 	p.previous = "?"
 	if k == bare {
 		p.previous = strings.ToUpper(token)
@@ -167,6 +179,7 @@ func (p *parser) finish() error {
 			p.pos = p.start
 			return err
 		}
+
 		var sql strings.Builder
 		from := p.start
 		for _, span := range p.omit {
@@ -176,6 +189,7 @@ func (p *parser) finish() error {
 			}
 		}
 		sql.WriteString(p.text[from:p.end])
+
 		p.Statements = append(p.Statements, Statement{
 			SQL:     sql.String(),
 			Start:   p.start,
@@ -184,6 +198,7 @@ func (p *parser) finish() error {
 			Outline: outline,
 		})
 	}
+
 	p.start = -1
 	p.tokens = nil
 	p.previous = ""
@@ -201,6 +216,7 @@ func (p *parser) followMode(s Statement, session Syntax) {
 	if head == "" {
 		return
 	}
+
 	value := strings.ToUpper(strings.Join(s.Tokens[strings.Count(head, " "):], ""))
 	switch {
 	case strings.HasPrefix(value, "CONCAT("):

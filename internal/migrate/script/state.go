@@ -39,8 +39,10 @@ func NewState(d dialect.Dialect, statements []Statement) *State {
 	for i := range statements {
 		effects[i] = statements[i].ownEffect(d)
 	}
+
 	linkTemporaries(statements, effects)
 	linkIndirect(d, statements, effects)
+
 	if slices.ContainsFunc(statements, func(s Statement) bool { return s.ReadsLastID() }) {
 		for i, s := range statements {
 			if s.ReadsLastID() {
@@ -51,6 +53,7 @@ func NewState(d dialect.Dialect, statements []Statement) *State {
 			}
 		}
 	}
+
 	// A value is constant only if its inputs are.
 	varies := map[string]bool{}
 	for i := range effects {
@@ -71,6 +74,7 @@ func linkTemporaries(statements []Statement, effects []effect) {
 	var deferred []string // objects that a prepared statement may use
 	for i, s := range statements {
 		e := &effects[i]
+
 		if key := temporary + s.name(dropsObject); open[key] != nil {
 			*e = effect{repeatability: computed, frees: key}
 		}
@@ -78,6 +82,7 @@ func linkTemporaries(statements []Statement, effects []effect) {
 			delete(open, e.frees)
 			continue
 		}
+
 		for key, mention := range open {
 			replaced := slices.Contains(e.sets, key) && !strings.Contains(s.Outline, " IF NOT EXISTS ")
 			if !replaced && mention.MatchString(s.SQL) {
@@ -87,12 +92,14 @@ func linkTemporaries(statements []Statement, effects []effect) {
 				}
 			}
 		}
+
 		if executes.MatchString(s.Outline) {
 			e.reads = append(e.reads, deferred...)
 		}
 		if name := s.name(writesTable); open[temporary+name] != nil {
 			e.sets, e.repeatability = append(e.sets, temporary+name), min(computed, s.evaluates(name))
 		}
+
 		for _, key := range e.sets {
 			if name, ok := strings.CutPrefix(key, temporary); ok && open[key] == nil {
 				name = regexp.QuoteMeta(strings.ToValidUTF8(name, "\uFFFD"))
@@ -112,12 +119,14 @@ func linkIndirect(d dialect.Dialect, statements []Statement, effects []effect) {
 			read[key] = true
 		}
 	}
+
 	var ambient, known, inPrograms, inStrings []string
 	add := func(keys *[]string, key string) {
 		if !slices.Contains(*keys, key) {
 			*keys = append(*keys, key)
 		}
 	}
+
 	stringsAssign := false
 	for i, s := range statements {
 		e := &effects[i]
@@ -144,6 +153,7 @@ func linkIndirect(d dialect.Dialect, statements []Statement, effects []effect) {
 				}
 			}
 		}
+
 		if strings.HasPrefix(s.Outline, "CALL ") {
 			e.reads = append(e.reads, known...)
 		}
@@ -153,6 +163,7 @@ func linkIndirect(d dialect.Dialect, statements []Statement, effects []effect) {
 				e.sets = append(e.sets, inStrings...)
 			}
 		}
+
 		if e.repeatability == durable || (e.repeatability == computed && len(e.sets) > 0) {
 			for _, key := range ambient {
 				if e.repeatability == durable || !slices.Contains(e.sets, key) {
@@ -160,6 +171,7 @@ func linkIndirect(d dialect.Dialect, statements []Statement, effects []effect) {
 				}
 			}
 		}
+
 		for _, key := range e.sets {
 			if strings.HasPrefix(key, prepared) {
 				continue
@@ -186,6 +198,7 @@ func (st *State) LeftBefore(i int, settings []string) string {
 	for _, name := range settings {
 		brief[setting+name] = true
 	}
+
 	for _, e := range st.effects[:i] {
 		left = slices.DeleteFunc(left, func(key string) bool {
 			return key == e.frees || (e.resets && slices.Contains(e.sets, key))
@@ -197,6 +210,7 @@ func (st *State) LeftBefore(i int, settings []string) string {
 			}
 		}
 	}
+
 	if len(left) == 0 {
 		return ""
 	}
@@ -246,15 +260,20 @@ func (st *State) Rebuild(next int) (repeat []int, err error) {
 			needed[key] = true
 		}
 	}
+
+	// Going backward, needed is the state that the later statements read before they set it. First
+	// come the pending statements, and then those that have run.
 	for _, e := range slices.Backward(st.effects[next:]) {
 		need(e)
 	}
+
 	changed := false
 	for i, e := range slices.Backward(st.effects[:next]) {
 		wanted := slices.IndexFunc(e.sets, func(key string) bool { return needed[key] })
 		if wanted >= 0 && e.repeatability != constant && (changed || e.repeatability == durable || i < st.next) {
 			return nil, &LostError{e.sets[wanted], i, next}
 		}
+
 		// Triggers can read any variable, so constant ones are repeated without a visible need.
 		harmless := e.repeatability == constant && slices.ContainsFunc(e.sets, func(key string) bool {
 			return strings.HasPrefix(key, setting) || strings.HasPrefix(key, userVariable)
@@ -269,6 +288,7 @@ func (st *State) Rebuild(next int) (repeat []int, err error) {
 		}
 		changed = changed || e.repeatability == durable
 	}
+
 	for _, e := range st.effects[st.next:next] {
 		for _, key := range e.sets {
 			st.absent[key] = true

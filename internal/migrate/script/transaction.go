@@ -60,6 +60,7 @@ func (p *parser) planTransactions() error {
 	// The other tools run a file in one transaction.
 	whole := p.Tool != "" || slices.ContainsFunc(p.Statements,
 		func(s Statement) bool { return readsLastID.MatchString(s.Outline) })
+
 	var explicit, open bool
 	for i := range p.Statements {
 		s := &p.Statements[i]
@@ -67,6 +68,7 @@ func (p *parser) planTransactions() error {
 		if p.Tool == Tern && ternTemplate.MatchString(s.SQL) {
 			return errors.New("templates of tern are not supported: write the value into the file")
 		}
+
 		whole = whole || spansStatements.MatchString(s.Outline)
 		s.Explicit = explicit
 		s.Joined = open

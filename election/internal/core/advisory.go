@@ -174,7 +174,8 @@ func (m *Advisory) planAsLeader(now Now) []Action {
 	}
 
 	if h := m.lower.handover(now, m.cfg.StableFor); h != nil {
-		m.handover, h.to = h, h.candidates[0]
+		m.handover = h
+		h.to = h.candidates[0]
 		return []Action{Ask{To: h.to}}
 	}
 	return nil
@@ -187,7 +188,8 @@ func (m *Advisory) planAsFollower(now Now) []Action {
 	alone := len(m.view.Members) == 1
 	nominated := now.Mono < m.order.nominatedUntil
 	goesLast := !alone && now.Mono < m.order.lastUntil
-	isNext := len(candidates) > 0 && !goesLast && (candidates[0] == m.view.Me || nominated)
+	goesFirst := len(candidates) > 0 && (candidates[0] == m.view.Me || nominated)
+	isNext := goesFirst && !goesLast
 	if claimed || !m.view.mayLead(m.cfg) || !m.hasMajority() || !isNext {
 		m.claimableSince = -1
 		return nil

@@ -140,8 +140,8 @@ func (r Row) sameRun(o Row) bool { return r.Identity == o.Identity && r.Conn == 
 
 // same reports whether r and o show the same state of the lease on the same server run.
 func (r Row) same(o Row) bool {
-	return r.sameRun(o) && r.Server == o.Server &&
-		r.Term == o.Term && r.Holder == o.Holder && r.Beat == o.Beat
+	sameLease := r.Term == o.Term && r.Holder == o.Holder && r.Beat == o.Beat
+	return r.sameRun(o) && r.Server == o.Server && sameLease
 }
 
 // writtenOnThisRun reports whether the responding server run also accepted the last write. If it

@@ -114,13 +114,18 @@ func (m *Lease) lapse(now Now) {
 
 // becomeLeader installs g, whose latest write was accepted by the server run identity.
 func (m *Lease) becomeLeader(now Now, g *grant, identity string) {
-	m.grant, m.pending, m.writtenOn, m.reason = g, nil, identity, g.reason
+	m.grant = g
+	m.pending = nil
+	m.writtenOn = identity
+	m.reason = g.reason
+
 	m.death.session = nil
 	m.order = takeoverOrder{}
 	m.handover = nil
 	m.attempts.escalate = false
 	m.attempts.blockedAt = Row{}
 	m.lower = newLowerIDs(m.view)
+
 	m.lapse(now) // the response may have arrived too late
 }
 
@@ -179,7 +184,8 @@ func (m *Lease) adoptPending(now Now, ev RenewResult) {
 	m.poll.next = now.Mono
 	switch g := m.pending; ev.Outcome {
 	case Granted:
-		g.validFrom, g.nextRenew = ev.Sent, ev.Sent.Mono+m.cfg.RenewInterval
+		g.validFrom = ev.Sent
+		g.nextRenew = ev.Sent.Mono + m.cfg.RenewInterval
 		g.recordAcceptedWrite(ev.Sent)
 		m.becomeLeader(now, g, ev.Identity)
 	case Lost:

@@ -170,7 +170,8 @@ func (l lowerIDs) update(now Now, v View) {
 func (l lowerIDs) handover(now Now, stableFor time.Duration) *handover {
 	lowest := ""
 	for id, since := range l {
-		if since != exempt && now.Mono-since >= stableFor && (lowest == "" || id < lowest) {
+		stable := since != exempt && now.Mono-since >= stableFor
+		if stable && (lowest == "" || id < lowest) {
 			lowest = id
 		}
 	}

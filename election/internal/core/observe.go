@@ -136,7 +136,8 @@ func (d *holderDeath) recordView(now Now, v View, term uint64) bool {
 	if d.deposed {
 		term = 0 // matches no row that has a holder
 	}
-	d.goneInTerm[v.GoneHolder], d.goneAt = term, now.Mono
+	d.goneInTerm[v.GoneHolder] = term
+	d.goneAt = now.Mono
 	return true
 }
 
@@ -152,8 +153,13 @@ func (d *holderDeath) noteLiveHolder(v View, row Row) {
 // ends every session, so the session, the report and the row must all be of one server run.
 func (d *holderDeath) sessionEnded(row Row) bool {
 	s := d.session
-	return s != nil && row.LockSession != "" && s.Session == row.LockSession && s.Term == row.Term &&
-		s.conn == row.Conn && row.writtenOnThisRun() && SessionServer(row.LockSession) == row.Identity
+	if s == nil || row.LockSession == "" {
+		return false
+	}
+
+	namedByRow := s.Session == row.LockSession && s.Term == row.Term
+	oneRun := s.conn == row.Conn && row.writtenOnThisRun() && SessionServer(row.LockSession) == row.Identity
+	return namedByRow && oneRun
 }
 
 // reportedGone reports whether the cluster says that the holder of row died or left in this term.
@@ -164,7 +170,8 @@ func (d *holderDeath) reportedGone(v View, row Row) bool {
 // onView stores a view. A follower reads the row at once if the view has news of the holder's
 // death, or no longer justifies reading it less often.
 func (m *Lease) onView(now Now, v View) {
-	if m.death.recordView(now, v, m.seen.row.Term) || (m.view.HolderHealthy && !v.HolderHealthy) {
+	newlyGone := m.death.recordView(now, v, m.seen.row.Term)
+	if newlyGone || (m.view.HolderHealthy && !v.HolderHealthy) {
 		m.poll.next = now.Mono
 	}
 

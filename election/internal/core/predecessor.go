@@ -27,13 +27,21 @@ type predecessor struct {
 
 // provenDead reports whether neither the predecessor nor an earlier leader can still be working.
 func (p *predecessor) provenDead() bool {
-	return p != nil && p.termWasOld && p.sessionEnded && p.reportedDead && p.confirmed
+	return p.hasOwnEvidence() && p.confirmed
+}
+
+// hasOwnEvidence reports whether the proof is complete, apart from the confirmation.
+func (p *predecessor) hasOwnEvidence() bool {
+	return p != nil && p.termWasOld && p.sessionEnded && p.reportedDead
 }
 
 // onSessionEnded accepts ev if it is about the predecessor's session on the server run identity.
 func (p *predecessor) onSessionEnded(ev SessionEnded, identity string) {
-	if p != nil && ev.Term == p.term && ev.Session == p.session && p.session != "" &&
-		SessionServer(p.session) == identity {
+	if p == nil || p.session == "" {
+		return
+	}
+
+	if ev.Term == p.term && ev.Session == p.session && SessionServer(p.session) == identity {
 		p.sessionEnded = true
 	}
 }
@@ -52,7 +60,7 @@ func (p *predecessor) onView(v View) {
 
 // planConfirm asks the other members for a confirmation once the rest of the proof is complete.
 func (p *predecessor) planConfirm(now Now) []Action {
-	if p == nil || !p.termWasOld || !p.sessionEnded || !p.reportedDead {
+	if !p.hasOwnEvidence() {
 		return nil
 	}
 	if p.confirmed || p.asking || now.Mono < p.nextAsk {

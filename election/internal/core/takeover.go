@@ -45,9 +45,11 @@ func (m *Lease) considerTakeover(now Now) []Action {
 		return m.issue(Release{Term: row.Term, Holder: row.Holder, Mark: Revoked})
 	}
 
-	holderID, unchangedSince := HolderID(row.Holder), m.seen.unchangedSince.Mono
+	holderID := HolderID(row.Holder)
+	unchangedSince := m.seen.unchangedSince.Mono
+	free := row.Holder == "" || row.Holder == Revoked
 	switch {
-	case row.writtenOnThisRun() && !row.JustRestarted && (row.Holder == "" || row.Holder == Revoked):
+	case free && row.writtenOnThisRun() && !row.JustRestarted:
 		// T2, a released lease, or the second step of T3, which takes the lease after revoking it.
 		if m.mayTryNow(now, "", m.seen.freeSince.Mono) {
 			return m.acquire()
@@ -174,7 +176,8 @@ func (m *Lease) onAcquireResult(now Now, ev AcquireResult) {
 		m.fault = ""
 		m.becomeLeader(now, m.newGrant(ev), ev.Identity)
 	case Unknown:
-		m.fault, m.pending = ev.Err, m.newGrant(ev)
+		m.fault = ev.Err
+		m.pending = m.newGrant(ev)
 		m.writtenOn = ev.Identity
 		m.poll.next = now.Mono
 	case Blocked:

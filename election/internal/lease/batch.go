@@ -36,7 +36,8 @@ func batchOf(grants []*Grant, renewal bool) []batchRow {
 	for i, g := range grants {
 		batch[i] = batchRow{Name: g.Store.Name, Holder: g.Holder, Term: g.Term}
 		if renewal {
-			batch[i].TTL, batch[i].Stamp = g.Store.TTL.Microseconds(), g.Store.stamp()
+			batch[i].TTL = g.Store.TTL.Microseconds()
+			batch[i].Stamp = g.Store.stamp()
 		}
 	}
 	return batch

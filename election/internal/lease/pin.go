@@ -71,8 +71,11 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 	}
 	if c != nil {
 		err = call(c)
-	} else if c, err = p.try(ctx, call); c == nil {
-		return err
+	} else {
+		c, err = p.try(ctx, call)
+		if c == nil {
+			return err
+		}
 	}
 
 	if p.reserved && connbudget.RefusesUser(err) && c.Usable() {

@@ -247,9 +247,11 @@ func (w *renewer) renewBatch(batch []*renewal) {
 
 	began := time.Now()
 	first := batch[0]
-	grants, sent := make([]*Grant, len(batch)), make([]core.Now, len(batch))
+	grants := make([]*Grant, len(batch))
+	sent := make([]core.Now, len(batch))
 	for i, r := range batch {
-		grants[i], sent[i] = r.Grant, r.clock()
+		grants[i] = r.Grant
+		sent[i] = r.clock()
 	}
 
 	ctx, usual := statementBounds(first.ctx, grants)
@@ -290,7 +292,8 @@ func (w *renewer) releaseBatch(batch []*release) {
 	if len(batch) == 0 {
 		return
 	}
-	grants, first := make([]*Grant, len(batch)), batch[0]
+	first := batch[0]
+	grants := make([]*Grant, len(batch))
 	for i, r := range batch {
 		grants[i] = r.Grant
 	}

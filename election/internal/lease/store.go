@@ -427,7 +427,12 @@ func write[T any](ctx context.Context, s *Store, fn func(c *connbudget.Conn) (T,
 		if !s.strict.Load() {
 			return fn(c)
 		}
-		if err = s.inTx(ctx, c, func() error { v, err = fn(c); return err }); err != nil {
+
+		err = s.inTx(ctx, c, func() error {
+			v, err = fn(c)
+			return err
+		})
+		if err != nil {
 			return *new(T), err
 		}
 		return v, nil

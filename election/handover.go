@@ -185,8 +185,11 @@ func (e *Elector) successors() []string {
 	m := e.cfg.Members
 	var ids []string
 	for _, id := range m.Alive() {
-		if fate := m.Fate(id); id != m.ID() && fate != "draining" && fate != "suspect" &&
-			m.Tag(id, tagCandidate) != "no" && m.Tag(id, tagPaused) == "" {
+		fate := m.Fate(id)
+		if id == m.ID() || fate == "draining" || fate == "suspect" {
+			continue
+		}
+		if m.Tag(id, tagCandidate) != "no" && m.Tag(id, tagPaused) == "" {
 			ids = append(ids, id)
 		}
 	}

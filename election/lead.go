@@ -55,7 +55,9 @@ func (e *Elector) runInPeriod(ctx context.Context, period *workPeriod, unfenced 
 	defer context.AfterFunc(period.ctx, func() { cancel(context.Cause(period.ctx)) })()
 
 	watched := leadContext{ctx, func() {
-		if held := e.validLease(); held == nil || held.term != period.term || (unfenced && !held.unfenced) {
+		held := e.validLease()
+		holdsTerm := held != nil && held.term == period.term
+		if !holdsTerm || (unfenced && !held.unfenced) {
 			period.cancel(ErrNotLeader)
 			cancel(context.Cause(period.ctx))
 		}

@@ -112,34 +112,47 @@ func (e *Elector) sessionCheckInterval() time.Duration {
 // pursue holds or waits for the lock and posts the results as events. It retries until ctx ends,
 // the awaited session has ended or a pooler is detected.
 func (k *locker) pursue(ctx context.Context, goal core.LockGoal) {
-	e := k.l.e
-	for ctx.Err() == nil {
-		if goal.Hold != 0 {
-			taken := false
-			err := e.lock.Hold(ctx, goal.Hold, func(session string) {
-				taken = true
-				e.post(core.LockTaken{Term: goal.Hold, Session: session})
-			}, e.wake)
+	attempt := k.wait
+	if goal.Hold != 0 {
+		attempt = k.hold
+	}
 
-			if ctx.Err() != nil {
-				return
-			}
-			if taken {
-				e.post(core.LockLost{Term: goal.Hold})
-			}
-			e.cfg.Logger.Debug("session lock lost", "election", e.cfg.Name, "error", err)
-			if k.handleError(err) {
-				return
-			}
-		} else if err := e.lock.Wait(ctx, goal.Wait, goal.Session); err == nil {
-			e.post(core.SessionEnded{Term: goal.Wait, Session: goal.Session})
-			return
-		} else if ctx.Err() != nil || k.handleError(err) {
+	for ctx.Err() == nil {
+		if done := attempt(ctx, goal); done {
 			return
 		}
-
-		_ = backoff.Sleep(ctx, e.cfg.TTL/6)
+		_ = backoff.Sleep(ctx, k.l.e.cfg.TTL/6)
 	}
+}
+
+// hold takes the leader's lock and keeps it until it may be lost. It reports whether to stop trying.
+func (k *locker) hold(ctx context.Context, goal core.LockGoal) (done bool) {
+	e := k.l.e
+	taken := false
+	err := e.lock.Hold(ctx, goal.Hold, func(session string) {
+		taken = true
+		e.post(core.LockTaken{Term: goal.Hold, Session: session})
+	}, e.wake)
+	if ctx.Err() != nil {
+		return true
+	}
+
+	if taken {
+		e.post(core.LockLost{Term: goal.Hold})
+	}
+	e.cfg.Logger.Debug("session lock lost", "election", e.cfg.Name, "error", err)
+	return k.handleError(err)
+}
+
+// wait waits for the end of the leader's session. It reports whether to stop trying.
+func (k *locker) wait(ctx context.Context, goal core.LockGoal) (done bool) {
+	e := k.l.e
+	if err := e.lock.Wait(ctx, goal.Wait, goal.Session); err != nil {
+		return ctx.Err() != nil || k.handleError(err)
+	}
+
+	e.post(core.SessionEnded{Term: goal.Wait, Session: goal.Session})
+	return true
 }
 
 // handleError records a failure of the session lock. It reports whether to stop trying, which is

@@ -213,20 +213,29 @@ func (l *loop) publishCandidacy() {
 	l.tagged = true
 }
 
-// view translates the cluster's membership into the machine's view. Paused and draining members are
-// eligible only as a last resort, in that order. A draining leader also stays eligible while the
-// requests of its proxies finish.
+// view translates the cluster's membership into the machine's view.
 func (l *loop) view() core.View {
 	m := l.e.cfg.Members
 	v := core.View{Me: m.ID(), Impaired: connbudget.StandingOf(l.e.cfg.DB) == connbudget.Refused}
-	var paused, draining []int
+	l.addMembers(&v)
+	l.addHolderState(&v)
+	return v
+}
+
+// addMembers sets v.Members. Paused and draining members are eligible only as a last resort, in
+// that order. A draining leader also stays eligible while the requests of its proxies finish.
+func (l *loop) addMembers(v *core.View) {
+	m := l.e.cfg.Members
+	var paused, draining []int // indexes into v.Members
 	eligible := false
 	for i, id := range m.Alive() {
 		fate := m.Fate(id)
-		member := core.Member{ID: id, Suspect: fate == "suspect" && id != v.Me}
+		self := id == v.Me
+		member := core.Member{ID: id, Suspect: fate == "suspect" && !self}
 		switch {
-		case m.Tag(id, tagCandidate) == "no" || (id == v.Me && (l.stopping || yields(m))):
-		case fate == "draining" || (id == v.Me && l.e.draining.Load()):
+		case m.Tag(id, tagCandidate) == "no": // It is never eligible.
+		case self && (l.stopping || yields(m)): // It is not eligible, even as a last resort.
+		case fate == "draining" || (self && l.e.draining.Load()):
 			draining = append(draining, i)
 		case m.Tag(id, tagPaused) != "" && !l.outlastsPause(id):
 			paused = append(paused, i)
@@ -248,12 +257,18 @@ func (l *loop) view() core.View {
 		}
 	}
 
+	lastResort := !eligible && len(paused) == 0
 	for _, i := range draining {
 		// Draining members still accept requests, which may need a leader or still run on it.
 		member := &v.Members[i]
-		member.Eligible = (!eligible && len(paused) == 0) || (member.ID == v.Me && l.e.holdForRequests())
+		member.Eligible = lastResort || (member.ID == v.Me && l.e.holdForRequests())
 	}
+}
 
+// addHolderState adds to v what the cluster knows of the lease's holder, and of the holder whose
+// lease this process has revoked.
+func (l *loop) addHolderState(v *core.View) {
+	m := l.e.cfg.Members
 	if id := core.HolderID(l.m.Holder()); id != "" && id != v.Me {
 		if fate := m.Fate(id); fate == "dead" || fate == "left" {
 			v.GoneHolder = id
@@ -268,7 +283,6 @@ func (l *loop) view() core.View {
 			v.DeadPredecessor = id
 		}
 	}
-	return v
 }
 
 // outlastsPause reports whether member id is this process, and keeps its lease although the cluster
@@ -421,9 +435,15 @@ func (l *loop) withdrawClaim() {
 // leadership before it changes the state, so no caller sees another leader while they are live.
 func (l *loop) publish(now core.Now, s core.Status) {
 	e := l.e
-	held := (*heldLease)(nil)
+	var held *heldLease
 	if s.HeldTerm != 0 {
-		held = &heldLease{term: s.HeldTerm, holder: s.Holder, validFrom: s.ValidFrom, advisory: l.advisory != nil, unfenced: s.Unfenced}
+		held = &heldLease{
+			term:      s.HeldTerm,
+			holder:    s.Holder,
+			validFrom: s.ValidFrom,
+			advisory:  l.advisory != nil,
+			unfenced:  s.Unfenced,
+		}
 	}
 
 	e.willing.Store(l.m.Willing(now) && !l.stopping)
@@ -518,7 +538,8 @@ func (l *loop) updatePeriodsLocked(s core.Status) (changed bool) {
 }
 
 func (l *loop) logChanges(before, now State) {
-	log, name := l.e.cfg.Logger, slog.String("election", l.e.cfg.Name)
+	log := l.e.cfg.Logger
+	name := slog.String("election", l.e.cfg.Name)
 	if before.LeaderID != now.LeaderID || before.Term != now.Term || before.Leading != now.Leading {
 		log.Info("leadership changed", name, "leader", now.LeaderID, "term", now.Term, "leading", now.Leading, "reason", now.Reason)
 	}

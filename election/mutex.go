@@ -262,7 +262,8 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		}
 
 		dbErr := err
-		if _, held := errors.AsType[*lease.HeldError](err); held {
+		_, held := errors.AsType[*lease.HeldError](err)
+		if held {
 			dbErr = nil
 		}
 		if ctx.Err() == nil {
@@ -272,9 +273,9 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 
 		slow := m.d.Busy(err) || errors.Is(err, context.DeadlineExceeded)
 		switch {
-		case err != nil && dbErr == nil && !wait:
+		case held && !wait:
 			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // The sleep below returns at once.
 		case streak.Hopeless(m.d, dbErr), dbErr != nil && !wait && !slow:
 			return nil, err
 		case dbErr != nil && !streak.Doubtful() && time.Now().After(nextLog):

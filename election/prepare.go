@@ -67,7 +67,10 @@ func (e *Elector) prepare(ctx context.Context, period *workPeriod, fn func(conte
 		period.prepareErr = err
 		e.mu.Unlock()
 
-		if time.Now().After(deadline) || backoff.Sleep(ctx, backoff.Delay(try, 100*time.Millisecond, time.Second)) != nil {
+		if time.Now().After(deadline) {
+			return err
+		}
+		if backoff.Sleep(ctx, backoff.Delay(try, 100*time.Millisecond, time.Second)) != nil {
 			return err
 		}
 	}

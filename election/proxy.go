@@ -226,7 +226,9 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 // be sent otherwise, because it could not be offered to the next leader.
 func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) error {
 	e := p.elector
-	switch fate, known := e.cfg.Members.Fate(leader), p.probed.Load(); fate {
+	fate := e.cfg.Members.Fate(leader)
+	known := p.probed.Load()
+	switch fate {
 	case "dead", "left", "failed":
 		return fmt.Errorf("the state of leader %s is %s", leader, fate)
 	case "alive", "draining":
@@ -244,7 +246,8 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 	}
 
 	// Every release responds to this request, so a response shows that the link was not at fault.
-	if _, linkErr := e.cfg.Members.Request(ctx, leader, e.topic(), []byte(`{"op":"ask"}`)); linkErr == nil && ctx.Err() == nil {
+	_, linkErr := e.cfg.Members.Request(ctx, leader, e.topic(), []byte(`{"op":"ask"}`))
+	if linkErr == nil && ctx.Err() == nil {
 		if err = p.streams.Probe(ctx, leader); err == nil {
 			return nil
 		}

@@ -163,7 +163,8 @@ func (w *leaderResponse) cutOff() {
 	}
 
 	// The handler may be blocked by a client that neither reads nor writes.
-	control, past := http.NewResponseController(w.ResponseWriter), time.Unix(1, 0)
+	control := http.NewResponseController(w.ResponseWriter)
+	past := time.Unix(1, 0)
 	_ = control.SetReadDeadline(past)
 	_ = control.SetWriteDeadline(past)
 }

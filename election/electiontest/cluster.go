@@ -108,7 +108,8 @@ func (c *Cluster) Cut(a, b string, cut bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if cut {
-		c.cut[[2]string{a, b}], c.cut[[2]string{b, a}] = true, true
+		c.cut[[2]string{a, b}] = true
+		c.cut[[2]string{b, a}] = true
 	} else {
 		delete(c.cut, [2]string{a, b})
 		delete(c.cut, [2]string{b, a})

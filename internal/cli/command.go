@@ -69,8 +69,10 @@ func (p *Program) dispatch(ctx context.Context, called string, c Command, args [
 	}
 
 	wantsHelp := slices.Contains([]string{"help", "-h", "-help", "--help"}, word)
+	isFlag := strings.HasPrefix(word, "-") && !wantsHelp
+	argsAreOwn := len(c.Sub) == 0 || word == "" || isFlag // They do not name a subcommand.
 	switch {
-	case c.Run != nil && (len(c.Sub) == 0 || word == "" || (strings.HasPrefix(word, "-") && !wantsHelp)):
+	case c.Run != nil && argsAreOwn:
 		return c.Run(ctx, args, p.terminal(os.Stdout))
 	case wantsHelp:
 		p.usage(os.Stdout, called, c)
@@ -157,7 +159,8 @@ func (p *Program) Parse(flags *flag.FlagSet, args []string, takes ...string) (re
 		if len(args) == 0 {
 			break
 		}
-		rest, args = append(rest, args[0]), args[1:]
+		rest = append(rest, args[0])
+		args = args[1:]
 	}
 
 	least := 0

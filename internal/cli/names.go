@@ -42,8 +42,10 @@ func (p *Program) label(doc console.Status, n console.NodeStatus) string {
 	}
 
 	for _, other := range doc.Nodes {
+		isNamesake := other.ID != n.ID && other.Name == n.Name
 		switch {
-		case other.ID == n.ID || other.Name != n.Name || (other.State == "left" && !isDown(n)):
+		case !isNamesake:
+		case other.State == "left" && !isDown(n):
 		case n.Addr == "" || nameWithPort(other) == nameWithPort(n):
 			return nameWithID(n)
 		default:

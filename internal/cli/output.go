@@ -261,7 +261,8 @@ func (p *Program) Table(ctx context.Context, args []string, out io.Writer, name,
 		for _, n := range doc.Nodes {
 			own := rows(doc, n)
 			all = append(all, own...)
-			if !p.Legacy && len(own) == 0 && n.Ready == nil && len(n.Cards) == 0 && n.State != "left" {
+			silent := n.Ready == nil && len(n.Cards) == 0 && n.State != "left"
+			if !p.Legacy && len(own) == 0 && silent {
 				p.Complain(fmt.Errorf("%s did not respond: %s", p.label(doc, n), oneLine(cmp.Or(n.Error, "its state is "+n.State))))
 			}
 		}

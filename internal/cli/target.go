@@ -98,7 +98,8 @@ func (t *Target) Request(ctx context.Context, route string, body, v any) ([]byte
 		}
 
 		err = json.Unmarshal(text, v)
-		if doc, ok := v.(*console.Status); !t.program.Legacy && (err != nil || (ok && doc.Schema == 0)) {
+		doc, isStatus := v.(*console.Status)
+		if !t.program.Legacy && (err != nil || (isStatus && doc.Schema == 0)) {
 			return nil, errors.New("the response is not from a console")
 		}
 		return text, err
@@ -222,7 +223,8 @@ func (p *Program) Forget(ctx context.Context, args []string, out io.Writer) int 
 	down := map[string]string{} // by name and by ID
 	for _, n := range doc.Nodes {
 		if n.State == "dead" || n.State == "failed" {
-			down[n.Name], down[n.ID] = n.ID, n.ID
+			down[n.Name] = n.ID
+			down[n.ID] = n.ID
 			if isCalled(n, rest[0]) {
 				down[rest[0]] = n.ID
 			}

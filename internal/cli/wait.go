@@ -203,8 +203,12 @@ func (g *goal) blockedBy(doc console.Status, n console.NodeStatus) string {
 	for _, card := range n.Cards {
 		var hub struct{ Settled *bool }
 		role, _, _ := strings.Cut(card.Name, " ") // a second hub is "sockets 2"
-		if role == "sockets" && n.Stats(card.Name, &hub) && hub.Settled != nil && !*hub.Settled &&
-			hasPartitions(doc, card.Name) {
+		if role != "sockets" || !n.Stats(card.Name, &hub) {
+			continue
+		}
+
+		unsettled := hub.Settled != nil && !*hub.Settled
+		if unsettled && hasPartitions(doc, card.Name) {
 			return "is waiting for retained messages to be copied"
 		}
 	}

@@ -158,7 +158,8 @@ func (p *parsed) address(s string, valid *regexp.Regexp) {
 		decoded, err := url.PathUnescape(password)
 		p.show(s[:colon+1])
 		p.hide(password, decoded)
-		if !valid.MatchString(s[at+1:]) || (isURL && (err != nil || strings.ContainsAny(s[:at], "/?#@"))) {
+		badlyEscaped := isURL && (err != nil || strings.ContainsAny(s[:at], "/?#@"))
+		if !valid.MatchString(s[at+1:]) || badlyEscaped {
 			p.ambiguous = true
 		}
 		p.pathAndQuery(s[at:])
@@ -182,7 +183,8 @@ func (p *parsed) pathAndQuery(s string) {
 	afterSecret := false
 	for option := range strings.SplitSeq(query, "&") {
 		key, value, _ := strings.Cut(option, "=")
-		if (option != "" && !queryKey.MatchString(option)) || (afterSecret && continuesSecret(key, value)) {
+		malformed := option != "" && !queryKey.MatchString(option)
+		if malformed || (afterSecret && continuesSecret(key, value)) {
 			p.hideRest()
 		}
 
@@ -234,14 +236,12 @@ func (p *parsed) pairs(s string) {
 // value adds the value of an option and reports whether it is a secret. The value of an unknown
 // option is hidden too, since its key may be a misspelled "password".
 func (p *parsed) value(key, written, decoded string) (secret bool) {
-	pragma, _, _ := strings.Cut(decoded, "(")
 	switch {
 	case written == "":
 		return secretKey.MatchString(key)
 	case flag.MatchString(written) && !strings.EqualFold(key, "password"):
 		p.add(written) // as in allowNativePasswords=true
-	case secretKey.MatchString(key) && !public(key),
-		key == "_pragma" && (decoded == "" || (secretKey.MatchString(pragma) && !strings.HasPrefix(pragma, "foreign_keys"))):
+	case secretKey.MatchString(key) && !public(key), key == "_pragma" && mayBeSecretPragma(decoded):
 		p.hide(written, decoded)
 		return true
 	case login.MatchString(written): // a whole DSN in the place of a value
@@ -256,4 +256,15 @@ func (p *parsed) value(key, written, decoded string) (secret bool) {
 		p.add(mask)
 	}
 	return false
+}
+
+// mayBeSecretPragma reports whether the decoded value of a _pragma option must be hidden. It is ""
+// if it could not be decoded. The name foreign_keys contains "key", but is no secret.
+func mayBeSecretPragma(decoded string) bool {
+	if decoded == "" {
+		return true
+	}
+
+	name, _, _ := strings.Cut(decoded, "(")
+	return secretKey.MatchString(name) && !strings.HasPrefix(name, "foreign_keys")
 }

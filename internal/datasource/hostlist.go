@@ -47,12 +47,15 @@ func ParseHostList(dsn string) *HostList {
 // parseURL splits the URL into its parts. Of several options with one key, the first counts.
 func (l *HostList) parseURL() {
 	address, query, _ := strings.Cut(l.dsn, "?")
-	start, end := strings.Index(address, "//")+2, len(address)
+	start := strings.Index(address, "//") + 2
+	end := len(address)
 	if i := strings.IndexByte(address[start:], '/'); i >= 0 {
 		end = start + i
 	}
 	start += strings.LastIndexByte(address[start:end], '@') + 1
-	l.prefix, l.hosts, l.path = address[:start], strings.Split(address[start:end], ","), address[end:]
+	l.prefix = address[:start]
+	l.hosts = strings.Split(address[start:end], ",")
+	l.path = address[end:]
 
 	l.query = strings.FieldsFunc(query, func(r rune) bool { return r == '&' })
 	l.options = map[string]string{}

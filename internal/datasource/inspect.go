@@ -35,14 +35,15 @@ func Mismatch(d dialect.Dialect, dsn string) string {
 
 	// A password can contain the syntax of any other form, so the start of the text decides.
 	pairs := firstPair.MatchString(dsn)
-	mysql := (!pairs && !postgres && mysqlNetwork.MatchString(dsn)) || (isURL && scheme == "mysql")
+	otherForm := !pairs && !postgres // It is neither of the forms of PostgreSQL.
+	mysql := (otherForm && mysqlNetwork.MatchString(dsn)) || (isURL && scheme == "mysql")
 
 	switch d {
 	case dialect.Postgres:
 		switch {
 		case mysql:
 			return "is for MySQL: use host=… user=… dbname=…, or postgres://…, or DriverName mysql"
-		case strings.HasPrefix(dsn, "file:") || (!pairs && !postgres && strings.Contains(dsn, ":memory:")):
+		case strings.HasPrefix(dsn, "file:") || (otherForm && strings.Contains(dsn, ":memory:")):
 			return "is for SQLite: use host=… user=… dbname=…, or postgres://…, or DriverName sqlite"
 		case isURL && !postgres:
 			return "has a scheme other than postgres://: correct it"

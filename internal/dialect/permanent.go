@@ -112,7 +112,12 @@ func (s *Streak) Hopeless(d Dialect, err error) bool {
 	if s.n == 1 {
 		s.since = time.Now()
 	}
-	return s.n >= 3 && (!s.waited || !d.refusesLogin(err) || time.Since(s.since) >= rotationTime)
+	if s.n < 3 {
+		return false
+	}
+
+	mayBeRotation := s.waited && d.refusesLogin(err) && time.Since(s.since) < rotationTime
+	return !mayBeRotation
 }
 
 // Doubtful reports whether the last attempt was one of the first two with a permanent error. The

@@ -58,8 +58,11 @@ func (s *Sweeper) Run(ctx context.Context) {
 			return
 		case err == nil:
 			s.failure.Store(nil)
-		case s.failure.Swap(&err) == nil:
-			s.log.Warn("cannot delete expired rows", "table", s.table.name, "error", err)
+		default:
+			previous := s.failure.Swap(&err)
+			if previous == nil {
+				s.log.Warn("cannot delete expired rows", "table", s.table.name, "error", err)
+			}
 		}
 
 		wait := s.interval

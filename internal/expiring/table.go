@@ -93,7 +93,8 @@ func (t *Table) inspect(ctx context.Context) error {
 	t.libPQ = connbudget.IsLibPQ(conn)
 	err = conn.Raw(func(c any) error {
 		if router, ok := c.(serving.RoutedConn); ok {
-			t.master, t.routed = router.MasterDB(), true
+			t.master = router.MasterDB()
+			t.routed = true
 		}
 		return nil
 	})

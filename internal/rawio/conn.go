@@ -43,7 +43,8 @@ func Wrap(nc net.Conn) net.Conn {
 	}
 
 	c := &Conn{Conn: nc, raw: raw}
-	c.read.attempt, c.write.attempt = c.attemptRead, c.attemptWrite
+	c.read.attempt = c.attemptRead
+	c.write.attempt = c.attemptWrite
 	return c
 }
 
@@ -113,7 +114,8 @@ func (c *Conn) Batch(fn func() error) error {
 	defer batches.Put(batch)
 
 	c.write.mu.Lock()
-	*batch, c.batch = (*batch)[:0], batch
+	*batch = (*batch)[:0]
+	c.batch = batch
 	c.write.mu.Unlock()
 
 	err := fn()

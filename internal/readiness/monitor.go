@@ -224,7 +224,8 @@ func (m *Monitor) Health() (h serving.Health) {
 		case s.effect == Required:
 			h.Unable = true
 		default:
-			h.Faults, h.Recent = append(h.Faults, c.Name), append(h.Recent, c.Name)
+			h.Faults = append(h.Faults, c.Name)
+			h.Recent = append(h.Recent, c.Name)
 			h.Refused = h.Refused || (s.refused && time.Since(s.since) < restartTime)
 			lasting = lasting || time.Since(s.since) >= noticeTime
 		}

@@ -127,8 +127,12 @@ func refusedByAnotherHost(err error) bool {
 	if !ok || !errors.Is(dial, syscall.ECONNREFUSED) {
 		return false
 	}
+
 	addr, ok := dial.Addr.(*net.TCPAddr)
-	return ok && addr != nil && addr.IP != nil && !addr.IP.IsLoopback() && !addr.IP.IsUnspecified()
+	if !ok || addr == nil || addr.IP == nil {
+		return false
+	}
+	return !addr.IP.IsLoopback() && !addr.IP.IsUnspecified()
 }
 
 // Safely calls fn, which is code of the application, and turns a panic into an error. Monitoring

@@ -69,7 +69,12 @@ func Decide(processes []Process, silent int) Verdict {
 	var v Verdict
 	for _, c := range best {
 		v.Group = append(v.Group, c.ID)
-		if c.healthy && (c.Faults == "" || (len(best) > silent && !slices.ContainsFunc(processes, c.givesWayToWebNode))) {
+		if !c.healthy {
+			continue
+		}
+
+		outnumbersSilent := len(best) > silent
+		if c.Faults == "" || (outnumbersSilent && !slices.ContainsFunc(processes, c.givesWayToWebNode)) {
 			v.Ready = append(v.Ready, c.ID)
 		}
 	}

@@ -56,8 +56,7 @@ func (x Syntax) Next(s string) (Kind, int) {
 	switch c := s[0]; {
 	case c <= ' ':
 		return Space, 1
-	case strings.HasPrefix(s, "--") && (!mysql || len(s) == 2 || s[2] <= ' ' || s[2] == 0x7f),
-		mysql && c == '#':
+	case strings.HasPrefix(s, "--") && (!mysql || startsBlank(s[2:])), mysql && c == '#':
 		for n < len(s) && s[n] != '\n' && (s[n] != '\r' || !postgres) {
 			n++
 		}
@@ -83,9 +82,15 @@ func (x Syntax) Next(s string) (Kind, int) {
 	return Word, n
 }
 
+// startsBlank reports whether s is empty, or begins with a space or a control character. MySQL
+// requires that after the two dashes of a comment.
+func startsBlank(s string) bool { return s == "" || s[0] <= ' ' || s[0] == 0x7f }
+
 // inWord reports whether c can be part of a Word.
 func inWord(c byte) bool {
-	return ('a' <= c|0x20 && c|0x20 <= 'z') || ('0' <= c && c <= '9') || c == '_' || c == '$' || c >= 0x80
+	letter := ('a' <= c|0x20 && c|0x20 <= 'z') || c >= 0x80
+	digit := '0' <= c && c <= '9'
+	return letter || digit || c == '_' || c == '$'
 }
 
 // quoted reads a string or an identifier whose opening quote is s[open]. A doubled quote does not
@@ -125,11 +130,11 @@ func (x Syntax) comment(s string) (Kind, int) {
 		case pair == "*/" && depth == 1:
 			return kind, i + 2
 		case pair == "*/":
-			i = i + 1
-			depth = depth - 1
+			i++
+			depth--
 		case pair == "/*" && x.Dialect == dialect.Postgres:
-			i = i + 1
-			depth = depth + 1
+			i++
+			depth++
 		}
 	}
 	return Unterminated, 2

@@ -50,7 +50,8 @@ func bufferSmallBody(r *http.Request) (*http.Request, error) {
 	copied := *r
 	copied.ContentLength = int64(buf.Len())
 	if buf.Len() > maxBufferedBody {
-		copied.ContentLength, copied.Body = -1, io.NopCloser(io.MultiReader(&buf, r.Body))
+		copied.ContentLength = -1
+		copied.Body = io.NopCloser(io.MultiReader(&buf, r.Body))
 		return &copied, nil
 	}
 
@@ -194,11 +195,15 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 
 	wire := &requestWriter{conn: x.conn}
 	if body, ok := r.Body.(*bufferedBody); ok && len(body.data) > 0 {
-		out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body.data)), r.ContentLength
+		out.Body = io.NopCloser(bytes.NewReader(body.data))
+		out.ContentLength = r.ContentLength
 	} else if r.ContentLength != 0 {
 		x.upload = &upload{body: r.Body, wire: wire, wanted: make(chan struct{}), done: make(chan struct{})}
 		// The body is chunked, because middleware may have replaced it with one of another length.
-		out.Body, out.ContentLength, out.TransferEncoding, out.Trailer = x.upload, -1, []string{"chunked"}, r.Trailer
+		out.Body = x.upload
+		out.ContentLength = -1
+		out.TransferEncoding = []string{"chunked"}
+		out.Trailer = r.Trailer
 		out.Header.Set("Expect", "100-continue")
 		go x.upload.send(out)
 	}

@@ -18,7 +18,8 @@ type Log struct {
 
 // Failure logs at most one failure in ten seconds, and none that the client has caused.
 func (l *Log) Failure(r *http.Request, msg string, err error) {
-	last, now := l.loggedAt.Load(), time.Now().Unix()
+	last := l.loggedAt.Load()
+	now := time.Now().Unix()
 	if r.Context().Err() == nil && now-last >= logInterval && l.loggedAt.CompareAndSwap(last, now) {
 		l.Logger.Warn(msg, "error", err)
 	}

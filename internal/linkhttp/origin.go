@@ -135,7 +135,9 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 	}
 	r = r.WithContext(ctx)
 
-	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
+	r.RemoteAddr = v.Get("remote")
+	r.Host = v.Get("host")
+	r.RequestURI = v.Get("uri")
 	r.URL = &url.URL{
 		Scheme:     v.Get("scheme"),
 		Host:       v.Get("urlhost"),

@@ -242,7 +242,8 @@ func (m *Mux) receive(_ context.Context, from string, frame []byte) ([]byte, err
 		return nil, fmt.Errorf("stream: a frame of %d bytes is too short", len(frame))
 	}
 
-	kind, number := frame[0]&^fromDialer, binary.BigEndian.Uint64(frame[9:])
+	kind := frame[0] &^ fromDialer
+	number := binary.BigEndian.Uint64(frame[9:])
 	k := key{from, binary.BigEndian.Uint64(frame[1:]), frame[0]&fromDialer == 0}
 
 	m.mu.Lock()

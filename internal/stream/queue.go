@@ -19,15 +19,17 @@ func (q *queue) write(p []byte) {
 			q.blocks = append(q.blocks, blocks.Get().(*[maxData]byte))
 		}
 		n := copy(q.blocks[end/maxData][end%maxData:], p)
-		q.len, p = q.len+n, p[n:]
+		q.len += n
+		p = p[n:]
 	}
 }
 
 func (q *queue) read(p []byte) (total int) {
 	for q.len > 0 && total < len(p) {
 		n := copy(p[total:], q.blocks[0][q.start:min(maxData, q.start+q.len)])
-		total, q.start = total+n, q.start+n
-		q.len = q.len - n
+		total += n
+		q.start += n
+		q.len -= n
 
 		if q.start == maxData || q.len == 0 {
 			blocks.Put(q.blocks[0])

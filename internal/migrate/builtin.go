@@ -82,7 +82,8 @@ func novelObjects(files []*file) (novel map[*statement][]object, tables []any) {
 		for _, s := range f.statements {
 			for _, o := range s.creates() {
 				if !seen[o] {
-					seen[o], novel[s] = true, append(novel[s], o)
+					seen[o] = true
+					novel[s] = append(novel[s], o)
 				}
 				if o.kind == "table" {
 					tables = append(tables, o.table)

@@ -118,7 +118,7 @@ func (s *statement) creates() (objects []object) {
 		if !strings.HasPrefix(s.Outline[from:], "( ") {
 			return objects
 		}
-		from = from + len("( ")
+		from += len("( ")
 		prefix = ""
 	}
 

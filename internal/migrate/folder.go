@@ -132,7 +132,9 @@ func parseFolder(syntax script.Syntax, files []*file) {
 			f.refusal = nil
 			f.chunks = nil
 		}
-		if tool != "" && f.tool == "" && f.version == "" && !f.rollback && !f.markedUp {
+
+		unmarked := f.tool == "" && !f.rollback && !f.markedUp
+		if tool != "" && unmarked && f.version == "" {
 			f.refusal = fmt.Errorf("the name has no version, so it is no migration to %s: "+
 				`move the file away, or start it with "-- nines:up" to run it`, tool)
 		}
@@ -159,20 +161,26 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 	}
 
 	number := numbering.FindString(stem)
-	doubtful := f.version == "" || (drops && (last || strings.Count(f.name, ".") > 1)) ||
-		(deletes && !strings.HasSuffix(f.name, "down.sql"))
+	dropsAndNamedSo := drops && (last || strings.Count(f.name, ".") > 1)
+	deletesAndNamedSo := deletes && !strings.HasSuffix(f.name, "down.sql")
+	doubtful := f.version == "" || dropsAndNamedSo || deletesAndNamedSo
 
 	words := func(f *file) int { return len(nameWord.FindAllString(f.name, -1)) }
 	for _, other := range files {
-		if otherStem, otherCount, _ := splitName(other.name); otherCount < count {
-			// A word inside the name needs a counterpart: 2_reverse_dns may not undo 2_dns.
-			if otherStem == stem && (last || f.version == "" || words(other) == words(f)) {
-				return true, nil
-			}
-			doubtful = doubtful || strings.HasPrefix(otherStem, number) ||
-				(drops && other.version == f.version) ||
-				(deletes && strings.Contains(otherStem, stem[len(number):]))
+		otherStem, otherCount, _ := splitName(other.name)
+		if otherCount >= count {
+			continue
 		}
+
+		// A word inside the name needs a counterpart: 2_reverse_dns may not undo 2_dns.
+		if otherStem == stem && (last || f.version == "" || words(other) == words(f)) {
+			return true, nil
+		}
+
+		sameNumber := strings.HasPrefix(otherStem, number)
+		dropsInSameVersion := drops && other.version == f.version
+		deletesSameSubject := deletes && strings.Contains(otherStem, stem[len(number):])
+		doubtful = doubtful || sameNumber || dropsInSameVersion || deletesSameSubject
 	}
 
 	if doubtful && len(parsed.Statements) > 0 {

@@ -36,8 +36,9 @@ var foreignLedgers = []foreignLedger{
 
 // matches reports whether a table with these columns has the form of l.
 func (l foreignLedger) matches(table string, columns []string) bool {
-	return strings.Contains(table, l.named) && (!l.exact || len(columns) == len(l.columns)) &&
-		!slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(columns, c) })
+	lacksColumn := slices.ContainsFunc(l.columns, func(c string) bool { return !slices.Contains(columns, c) })
+	wrongCount := l.exact && len(columns) != len(l.columns)
+	return strings.Contains(table, l.named) && !lacksColumn && !wrongCount
 }
 
 // covers reports whether an entry of the ledger, a version or a file name, says that f is applied.

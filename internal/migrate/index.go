@@ -50,7 +50,8 @@ func (s *statement) concurrently() *statement {
 // runIndex builds an index of a table that other nodes may be using. A small table gets it in a
 // brief transaction if possible, because a concurrent build waits for all older snapshots.
 func (m *migrator) runIndex(ctx context.Context, f *file, s *statement) error {
-	group, names := []*statement{s}, s.blockingIndex()
+	group := []*statement{s}
+	names := s.blockingIndex()
 	built := false
 	err := m.locked(ctx, func() error {
 		if err := m.claim(ctx, f, group); err != nil || f.building(s) {

@@ -86,7 +86,8 @@ func (m *migrator) readSettings(ctx context.Context) ([]string, error) {
 		} else if m.dialect == dialect.MySQL {
 			column = `CAST(@@SESSION.` + name + ` AS CHAR)`
 		}
-		columns, dest = append(columns, column), append(dest, &values[i])
+		columns = append(columns, column)
+		dest = append(dest, &values[i])
 	}
 
 	err := m.conn.QueryRowContext(ctx, `SELECT `+strings.Join(columns, ", ")+` LIMIT 1`).Scan(dest...)
@@ -98,7 +99,8 @@ func (m *migrator) changeSettings(ctx context.Context, from, to []string) (err e
 	changed := false
 	for i, name := range ledgerSettings[m.dialect] {
 		value := to[i]
-		switch changed = changed || from[i] != value; {
+		changed = changed || from[i] != value
+		switch {
 		case !changed || err != nil:
 		case m.dialect == dialect.Postgres: // the session's user also resets the role
 			err = m.exec(ctx, `SELECT pg_catalog.set_config($1, $2, true)`, name, value)

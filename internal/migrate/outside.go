@@ -160,7 +160,8 @@ func (m *migrator) recoverIndex(ctx context.Context, f *file, s *statement) (bui
 	}
 
 	tokens := func(i int) int { return strings.Count(match[i], " ") }
-	index, table := s.Tokens[tokens(1)], strings.Join(s.Tokens[tokens(0)-tokens(2):tokens(0)], "")
+	index := s.Tokens[tokens(1)]
+	table := strings.Join(s.Tokens[tokens(0)-tokens(2):tokens(0)], "")
 
 	var valid, building bool
 	err = m.conn.QueryRowContext(ctx, `SELECT indexrelid::regclass::text, indisvalid,

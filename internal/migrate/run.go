@@ -13,8 +13,9 @@ func (m *migrator) runFile(ctx context.Context, f *file) error {
 	// The statements of a chunk commit together where possible, because a node of an earlier
 	// release would repeat the first half of a chunk.
 	joined := func(previous, s *statement) bool {
-		return s.Joined ||
-			(previous.last == s.first && !previous.Outside && !s.Outside && m.dialect != dialect.MySQL)
+		shareChunk := previous.last == s.first
+		canCommitTogether := !previous.Outside && !s.Outside && m.dialect != dialect.MySQL
+		return s.Joined || (shareChunk && canCommitTogether)
 	}
 	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
 	// Callers may alternate between transactions, unless the next one could not rebuild the
@@ -148,7 +149,10 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 func (m *migrator) send(ctx context.Context, f *file, statements []*statement) error {
 	slow := false
 	for _, s := range statements {
-		if s.Control || (f.done(s) && !f.state.Local(s.index())) || !f.state.Send(s.index()) {
+		if s.Control || (f.done(s) && !f.state.Local(s.index())) {
+			continue
+		}
+		if due := f.state.Send(s.index()); !due {
 			continue
 		}
 

@@ -167,7 +167,7 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 	for n := 0; ; n++ {
 		err := fn()
 		delay := backoff.Delay(n, time.Millisecond, 100*time.Millisecond)
-		if s.yields && (dialect.Is(err, dialect.LockTimeout) || (s.dialect == dialect.Postgres && dialect.Is(err, dialect.Deadlock))) {
+		if s.yields && s.gaveUpOnLock(err) {
 			delay = backoff.Delay(yielded, time.Second, 20*time.Second) // each try stalls the table
 			yielded++
 		} else if !s.dialect.Busy(err) && !errors.Is(err, errBusy) {
@@ -184,6 +184,12 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 			return fmt.Errorf("%w: %w", ctx.Err(), busy)
 		}
 	}
+}
+
+// gaveUpOnLock reports whether a statement has failed because another session holds a lock.
+func (s *session) gaveUpOnLock(err error) bool {
+	return dialect.Is(err, dialect.LockTimeout) ||
+		(s.dialect == dialect.Postgres && dialect.Is(err, dialect.Deadlock))
 }
 
 // beginPostgres sets the isolation level, because a stricter one would take the snapshot before the

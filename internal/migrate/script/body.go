@@ -87,12 +87,12 @@ func openBlocks(words []string, at place) int {
 			case "BEGIN", "LOOP", "REPEAT":
 				blocks++
 			case "IF", "CASE", "WHILE", "FOR":
-				blocks = blocks + 1
+				blocks++
 				at = inCondition
 			case "ELSEIF", "WHEN":
 				at = inCondition
 			case "END", "UNTIL":
-				blocks = blocks - 1
+				blocks--
 				at = inStatement
 			default:
 				at = inStatement

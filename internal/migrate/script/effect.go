@@ -115,7 +115,8 @@ func (s *Statement) name(re *regexp.Regexp) string {
 	m := re.FindStringSubmatchIndex(s.Outline)
 	for i := 2; i < len(m); i += 2 {
 		if m[i] >= 0 {
-			first, last := strings.Count(s.Outline[:m[i]], " "), strings.Count(s.Outline[:m[i+1]], " ")
+			first := strings.Count(s.Outline[:m[i]], " ")
+			last := strings.Count(s.Outline[:m[i+1]], " ")
 			return unquote(strings.Join(s.Tokens[first:last+1], ""))
 		}
 	}

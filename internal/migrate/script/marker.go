@@ -113,8 +113,11 @@ func (p *parser) noteHeading(comment string) {
 	if field && len(p.Statements) == 0 && !upHeading.MatchString(rest) {
 		return
 	}
-	if (heading && (strings.Contains(strings.ToLower(comment), "down") || !commentedSQL.MatchString(rest))) ||
-		((heading || (p.Tool == "" && rollbackRemark.MatchString(comment))) && deletesNext.MatchString(rest)) {
+
+	saysDown := strings.Contains(strings.ToLower(comment), "down")
+	plainHeading := heading && (saysDown || !commentedSQL.MatchString(rest))
+	mentionsRollback := heading || (p.Tool == "" && rollbackRemark.MatchString(comment))
+	if plainHeading || (mentionsRollback && deletesNext.MatchString(rest)) {
 		p.heading = strings.TrimSpace(comment)
 	}
 }

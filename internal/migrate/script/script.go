@@ -153,8 +153,9 @@ func (p *parser) add(k kind, token string) error {
 		return nil
 	}
 
-	if (token == `\` && p.Dialect == dialect.Postgres) ||
-		(p.tokens == nil && !p.executable && strings.Contains(`\.#{`, token)) {
+	psqlCommand := token == `\` && p.Dialect == dialect.Postgres
+	startsStatement := p.tokens == nil && !p.executable
+	if psqlCommand || (startsStatement && strings.Contains(`\.#{`, token)) {
 		return fmt.Errorf("%q starts a client command or a template, not SQL: remove the line", token)
 	}
 

@@ -97,7 +97,8 @@ func linkTemporaries(statements []Statement, effects []effect) {
 			e.reads = append(e.reads, deferred...)
 		}
 		if name := s.name(writesTable); open[temporary+name] != nil {
-			e.sets, e.repeatability = append(e.sets, temporary+name), min(computed, s.evaluates(name))
+			e.sets = append(e.sets, temporary+name)
+			e.repeatability = min(computed, s.evaluates(name))
 		}
 
 		for _, key := range e.sets {
@@ -270,7 +271,8 @@ func (st *State) Rebuild(next int) (repeat []int, err error) {
 	changed := false
 	for i, e := range slices.Backward(st.effects[:next]) {
 		wanted := slices.IndexFunc(e.sets, func(key string) bool { return needed[key] })
-		if wanted >= 0 && e.repeatability != constant && (changed || e.repeatability == durable || i < st.next) {
+		canRecompute := !changed && e.repeatability != durable && i >= st.next
+		if wanted >= 0 && e.repeatability != constant && !canRecompute {
 			return nil, &LostError{e.sets[wanted], i, next}
 		}
 

@@ -89,7 +89,8 @@ func (p *parser) planTransactions() error {
 			s.Joined = false
 			open = false
 		default:
-			open = (explicit || (whole && !p.noTransaction)) && !p.endsTransaction(s)
+			inTransaction := explicit || (whole && !p.noTransaction)
+			open = inTransaction && !p.endsTransaction(s)
 		}
 	}
 	return nil

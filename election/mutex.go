@@ -251,6 +251,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			return g, nil
 		}
 
+		// The tables are created on demand. If they stay missing, the last error says why.
 		if err != nil && lease.NoTable(err) {
 			migrations++
 			if migrations > 3 { // one failure may be the start of an outage
@@ -261,6 +262,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			err = applyMigrations(ctx, m.db)
 		}
 
+		// A mutex that is held is no failure of the database.
 		dbErr := err
 		_, held := errors.AsType[*lease.HeldError](err)
 		if held {
@@ -271,6 +273,8 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 			m.noteAttempt(dbErr)
 		}
 
+		// TryLock returns a database error at once, unless the database is only busy or slow. Lock
+		// returns only one that waiting cannot cure.
 		slow := m.d.Busy(err) || errors.Is(err, context.DeadlineExceeded)
 		switch {
 		case held && !wait:

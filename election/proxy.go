@@ -194,6 +194,9 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 			if err = p.probe(r.Context(), s.LeaderID, deadline); err == nil {
 				err = p.client.Forward(w, r, p.streams.Dial(s.LeaderID), s.Term)
 			}
+
+			// The request does not wait for a leader that lacks this proxy, unless the leader has
+			// changed meanwhile.
 			if err == nil || (errors.Is(err, errNoProxy) && e.State().LeaderID == s.LeaderID) {
 				return err
 			}

@@ -83,6 +83,7 @@ func Unparsable(d dialect.Dialect, err error) string {
 		reason = u.Err.Error()
 	}
 
+	// The MySQL driver says "config name" for a value of the option tls.
 	for _, w := range slices.Backward(word.FindAllString(strings.Replace(reason, "config name", "tls", 1), -1)) {
 		if public(w) || slices.Contains([]string{"duration", "bool", "zone", "network", "slash"}, w) {
 			return text + " (check the " + w + "): " + remedies[d]

@@ -103,6 +103,7 @@ func (m *migrator) findConflict(p *plan, have catalog, novel map[*statement][]ob
 			if f.done(s) {
 				continue
 			}
+
 			switch missing := len(have.missing(novel[s])); {
 			case missing == len(novel[s]), s.Outside, f.building(s):
 			case missing == 0 && strings.Contains(s.Outline, " IF NOT EXISTS "):

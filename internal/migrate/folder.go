@@ -106,6 +106,9 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		}
 
 		parsed, err := script.Parse(syntax, f.tool, f.text)
+
+		// The suffix .up.sql and an Up marker state the direction. Any other name may still be that
+		// of a rollback.
 		if f.tool != script.GolangMigrate && !parsed.MarkedUp {
 			var doubt error
 			f.rollback, doubt = namedAsRollback(f, parsed, files)
@@ -126,6 +129,7 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		tool = cmp.Or(tool, f.tool)
 	}
 
+	// A Go file is a migration only to goose, and is otherwise ignored.
 	goose := slices.ContainsFunc(files, func(f *file) bool { return f.tool == script.Goose })
 	for _, f := range files {
 		if path.Ext(f.name) == ".go" && !goose {
@@ -140,6 +144,8 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		}
 	}
 
+	// Files run in the order of their versions. Plain and dbmate files stay sorted as text if their
+	// names may rely on that.
 	if (tool != "" && tool != script.Dbmate) || !sortsByName(files) {
 		slices.SortStableFunc(files, func(a, b *file) int { return compareVersions(a.version, b.version) })
 	}
@@ -160,10 +166,12 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 		drops = drops || strings.HasPrefix(s.Outline, "DROP ")
 	}
 
+	// Without a counterpart, a file is refused if it has no version, if its SQL also suggests a
+	// rollback, or if it resembles another file.
 	number := numbering.FindString(stem)
-	dropsAndNamedSo := drops && (last || strings.Count(f.name, ".") > 1)
-	deletesAndNamedSo := deletes && !strings.HasSuffix(f.name, "down.sql")
-	doubtful := f.version == "" || dropsAndNamedSo || deletesAndNamedSo
+	suspectDrop := drops && (last || strings.Count(f.name, ".") > 1)
+	suspectDelete := deletes && !strings.HasSuffix(f.name, "down.sql")
+	doubtful := f.version == "" || suspectDrop || suspectDelete
 
 	words := func(f *file) int { return len(nameWord.FindAllString(f.name, -1)) }
 	for _, other := range files {

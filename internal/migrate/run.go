@@ -18,6 +18,7 @@ func (m *migrator) runFile(ctx context.Context, f *file) error {
 		return s.Joined || (shareChunk && canCommitTogether)
 	}
 	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
+
 	// Callers may alternate between transactions, unless the next one could not rebuild the
 	// session. A file with such state and several transactions therefore holds a lock throughout.
 	if i := f.state.FirstFragile(); i >= 0 && m.dialect == dialect.Postgres {
@@ -158,6 +159,8 @@ func (m *migrator) send(ctx context.Context, f *file, statements []*statement) e
 
 		m.progress.at(f, s)
 		err := m.checkLastID(ctx, f, s)
+
+		// An optional index is given up if its build is slow, and so are the later ones.
 		switch optional := m.upgrade && optionalIndex.MatchString(s.SQL); {
 		case err != nil, optional && slow:
 		case optional:

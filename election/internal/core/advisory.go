@@ -213,6 +213,7 @@ func (m *Advisory) planAsFollower(now Now) []Action {
 // Status returns the current state.
 func (m *Advisory) Status(Now) Status {
 	s := Status{Reason: m.reason}
+
 	switch leader, ok := m.claimant(); {
 	case !m.view.settled():
 		s.Reason = "the cluster's view is not settled yet"

@@ -183,6 +183,9 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 	if o.Holder != "" && !valid {
 		sightings.save(c.pool, c.Name, c.watch)
 	}
+
+	// A holder whose lease does not look valid is still alive if its beat has changed during this
+	// call.
 	alive := valid || renewed
 	if owner, _ := parseHolder(o.Holder); owner != "" && alive {
 		return nil, &HeldError{reason: fmt.Sprintf("held by %q", owner)}

@@ -260,6 +260,7 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	results, err := w.write(ctx, grants, (*Store).renewOnEitherPool)
 	w.noteAttempt(time.Since(began), err)
 
+	// Only the first of several failures is logged and retried at once.
 	wasFailing := w.failing
 	w.failing = err != nil
 	if w.failing && !wasFailing {

@@ -114,9 +114,10 @@ func termAt(micros int64) uint64 { return uint64(max(micros, 0) / 1000) }
 // observe reads the row, and determines the run of the server that has responded.
 func (s *Store) observe(ctx context.Context) (observation, error) {
 	return withConn(ctx, s.pin, func(c *connbudget.Conn) (observation, error) {
+		// A new connection may lead to another server, so the WAL functions are tried again.
 		if share := s.pin.share; share != nil && share.Shortage() == nil && c.Number > s.probedConn.Load() {
 			s.probedConn.Store(c.Number)
-			s.noWAL.Store(false) // it may be another server
+			s.noWAL.Store(false)
 		}
 
 		// Some servers refuse the WAL functions in identity. Read again without them, and keep

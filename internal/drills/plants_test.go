@@ -68,10 +68,10 @@ var plants = []plant{
 	},
 	{
 		name: "lead-ends-late", cell: "pgx/cut-in-mutex", violation: `^safe: S3 .* led after a later leader`,
-		file: "election/lead.go", anchor: "err = fn(watched, s.term)",
+		file: "election/lead.go", anchor: "err = fn(watched, period.term)",
 		code: `late, end := context.WithCancel(context.Background())
 			context.AfterFunc(watched, func() { REACHED; delay, _ := context.WithTimeout(late, 3e9); <-delay.Done(); end() })
-			err = fn(late, s.term)`,
+			err = fn(late, period.term)`,
 	},
 	{
 		name: "mutex-outlives-lease", cell: "pgx/cut-in-mutex", violation: `^safe: S3 .* after a later holder`,
@@ -239,7 +239,7 @@ var plants = []plant{
 	},
 	{
 		name: "leader-keeps-resigning", cell: calmCell, violation: `^back: B3 .* leader started a new term`,
-		file: "election/lead.go", anchor: "err = fn(watched, s.term)",
+		file: "election/lead.go", anchor: "err = fn(watched, period.term)",
 		code: `go func() { delay, _ := context.WithTimeout(ctx, 5e9); <-delay.Done(); REACHED; e.Resign(ctx) }(); ANCHOR`,
 	},
 	{

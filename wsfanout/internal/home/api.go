@@ -79,7 +79,7 @@ type Config struct {
 	// Sole reports whether the membership has established that no other node serves, which ends
 	// that wait. Only Tick calls it. It may be nil.
 	Sole func() bool
-	// Retry is the interval at which each partition is checked for the need to propose (R1).
+	// Retry is the interval at which each partition is checked for the need to propose a term (R1).
 	// The default is 1 second.
 	Retry time.Duration
 	// Announce is the interval at which leaders repeat ACTIVE and edges send digests.
@@ -224,7 +224,7 @@ type Answer struct {
 	From    Position  // Gapped only: the position in the client's cursor
 	Start   Position  // the position before Records; set even for an empty topic
 	Records []*Record // in order; the client skips any that it has seen (R19)
-	Current Term      // if not zero, the epoch that the leader writes (R32)
+	Current Term      // if not zero, the epoch that the leader writes, from which spans are made (R32)
 }
 
 // A Deliver carries records for every client of the topic whose Answer precedes it in the order of

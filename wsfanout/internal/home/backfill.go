@@ -44,15 +44,15 @@ type backfillSource struct {
 	topics int
 }
 
-// A fetchBatch is the FETCHes that a partition has in flight. One with only retryAt set is a
-// backoff.
+// A fetchBatch is the FETCHes that a partition has in flight. A batch with only retryAt set stands
+// for a backoff.
 type fetchBatch struct {
 	from     string
 	awaited  map[string]Position // by topic, the requested position, until the response arrives
 	retryAt  time.Duration       // when the batch is repeated
 	inFlight bool                // counted in Node.activeFetches
 	bytes    int                 // the size of the records received
-	progress bool
+	progress bool                // a response has added records or ruled out a source
 }
 
 // incomplete reports whether some topic of c, which may be nil, still lacks older records.
@@ -62,28 +62,31 @@ func (c *copyLog) incomplete() bool { return c != nil && c.backfill.topics > 0 }
 // is complete, because a topic also stops lacking records when it is forgotten.
 func (c *copyLog) backfillPending() bool { return c != nil && len(c.backfill.sources) > 0 }
 
-func (d *backfillState) index(id string) int {
-	return slices.IndexFunc(d.sources, func(h backfillSource) bool { return h.id == id })
+// index returns the index of a process in sources, or -1.
+func (state *backfillState) index(id string) int {
+	return slices.IndexFunc(state.sources, func(s backfillSource) bool { return s.id == id })
 }
 
 // addSource records that a process may have older records of a topic.
 func (c *copyLog) addSource(l *topicLog, id string, now time.Duration) {
-	d := &c.backfill
-	d.deadline = now + backfillTimeout
-	i := d.index(id)
+	state := &c.backfill
+	state.deadline = now + backfillTimeout
+
+	i := state.index(id)
 	if i < 0 {
-		i = len(d.sources)
+		i = len(state.sources)
 		if i == maxSources {
 			return
 		}
-		d.sources = append(d.sources, backfillSource{id: id})
+		state.sources = append(state.sources, backfillSource{id: id})
 	}
+
 	if l.sources == 0 {
-		d.topics++
+		state.topics++
 	}
 	if l.sources&(1<<i) == 0 {
 		l.sources |= 1 << i
-		d.sources[i].topics++
+		state.sources[i].topics++
 	}
 }
 
@@ -124,17 +127,21 @@ func (p *partition) inActivePair() bool {
 func (p *partition) backfill() {
 	n := p.node
 	c := p.copy
+	// Wait for the batch in flight or for the backoff, unless the batch's source has left the view.
 	if f := p.fetch; f != nil && f.retryAt > n.now && (!f.inFlight || n.isMember(f.from)) {
 		return
 	}
+
 	p.endFetch()
 	if !c.backfillPending() {
 		return
 	}
-	d := &c.backfill
+
+	// Give up on the sources that have ended, and on all of them once the deadline has passed.
+	state := &c.backfill
 	var lost uint32
-	for i, h := range d.sources {
-		if h.topics > 0 && (n.isGone(h.id) || d.deadline <= n.now) {
+	for i, source := range state.sources {
+		if source.topics > 0 && (n.isGone(source.id) || state.deadline <= n.now) {
 			lost |= 1 << i
 		}
 	}
@@ -143,19 +150,23 @@ func (p *partition) backfill() {
 			c.dropSources(l, lost)
 		}
 	}
+
 	if !p.inActivePair() {
 		return
 	}
+
 	if (n.activeFetches >= n.cfg.Moves || len(n.deferredInstalls) > 0) && (p.leader == nil || len(p.leader.held) == 0) {
-		d.deadline = n.now + backfillTimeout
+		// The time spent waiting for other work does not count toward the timeout.
+		state.deadline = n.now + backfillTimeout
 	} else {
-		for k := 0; k < len(d.sources) && p.fetch == nil; k++ {
-			if i := (d.current + k) % len(d.sources); d.sources[i].topics > 0 && n.isMember(d.sources[i].id) {
-				d.current = i
+		for k := 0; k < len(state.sources) && p.fetch == nil; k++ {
+			if i := (state.current + k) % len(state.sources); state.sources[i].topics > 0 && n.isMember(state.sources[i].id) {
+				state.current = i
 				p.fetchFrom(i)
 			}
 		}
 	}
+
 	p.serveHeldSubs()
 	if !c.incomplete() {
 		p.finishBackfill()
@@ -167,38 +178,46 @@ func (p *partition) backfill() {
 func (p *partition) fetchFrom(i int) {
 	n := p.node
 	c := p.copy
-	d := &p.copy.backfill
-	f := &fetchBatch{from: d.sources[i].id, awaited: map[string]Position{}, retryAt: n.now + fetchTimeout, inFlight: true}
+	state := &p.copy.backfill
+	f := &fetchBatch{from: state.sources[i].id, awaited: map[string]Position{}, retryAt: n.now + fetchTimeout, inFlight: true}
+
 	request := func(l *topicLog) {
 		if l == nil || l.sources&(1<<i) == 0 {
 			return
 		}
 		if size, _ := n.limits(l); int(l.bytes) >= size || (n.nearBudget && l.count > 0) {
+			// Older records would only be trimmed or evicted again.
 			c.dropSources(l, allSources)
 		} else if _, asked := f.awaited[l.name]; !asked {
 			f.awaited[l.name] = l.base()
 			p.send(f.from, &wire.Fetch{Header: p.header(), Topic: l.name, Before: l.base()})
 		}
 	}
+
 	if p.leader != nil {
 		for _, h := range p.leader.held {
 			request(c.topics.get(h.sub.Topic))
 		}
 	}
-	if d.batch == 0 {
-		d.batch = firstBatch
+
+	if state.batch == 0 {
+		state.batch = firstBatch
 	}
-	for k := 0; k < len(c.topics.all) && len(f.awaited) < d.batch; k++ {
-		d.next %= len(c.topics.all)
-		request(c.topics.all[d.next])
-		d.next++
+	// Fill the batch with further topics, from where the previous batch stopped.
+	for k := 0; k < len(c.topics.all) && len(f.awaited) < state.batch; k++ {
+		state.next %= len(c.topics.all)
+		request(c.topics.all[state.next])
+		state.next++
 	}
+
 	if len(f.awaited) > 0 {
 		n.activeFetches++
 		p.fetch = f
 	}
 }
 
+// endFetch ends the batch in flight or the backoff, and frees the batch's slot for other
+// partitions.
 func (p *partition) endFetch() {
 	if p.fetch != nil && p.fetch.inFlight {
 		p.node.activeFetches--
@@ -246,34 +265,42 @@ func (p *partition) onBackfill(from string, m *wire.Backfill) {
 	if before, ok := f.awaited[m.Topic]; !ok || before != m.Before {
 		return
 	}
+
 	delete(f.awaited, m.Topic)
 	if !c.incomplete() {
 		p.endFetch()
 		return
 	}
-	d := &c.backfill
+
+	state := &c.backfill
 	if l := c.topics.get(m.Topic); l != nil && l.sources != 0 && p.applyBackfill(l, m) {
-		f.progress, d.emptyBatches, d.deadline = true, 0, n.now+backfillTimeout
+		f.progress, state.emptyBatches, state.deadline = true, 0, n.now+backfillTimeout
 		p.serveHeldSubs()
 	}
+
 	if len(f.awaited) > 0 && c.incomplete() {
 		return
 	}
+
 	p.endFetch()
-	d.batch = max(1, min(maxBatch, 8*d.batch, d.batch*maxBackfillBytes/(f.bytes+1)))
+	// Scale the next batch so that its responses add up to about maxBackfillBytes.
+	state.batch = max(1, min(maxBatch, 8*state.batch, state.batch*maxBackfillBytes/(f.bytes+1)))
+
 	if !c.incomplete() {
 		p.finishBackfill()
 		return
 	}
-	// The source is waiting for the records too. Try the next one, and back off after the last.
+	// Without progress, the source is waiting for the records too. Try the next one, and back off
+	// after the last.
 	if !f.progress {
-		d.current++
-		d.emptyBatches++
-		if d.emptyBatches >= len(d.sources) {
-			d.emptyBatches = 0
+		state.current++
+		state.emptyBatches++
+		if state.emptyBatches >= len(state.sources) {
+			state.emptyBatches = 0
 			p.fetch = &fetchBatch{retryAt: n.now + n.cfg.Retry/4}
 		}
 	}
+
 	p.backfill()
 }
 
@@ -284,23 +311,27 @@ func (p *partition) applyBackfill(l *topicLog, m *wire.Backfill) bool {
 	case l.base() != m.Before || !m.Follows():
 		c.dropSources(l, allSources) // the ring was trimmed meanwhile, or the response has a hole
 	case len(m.Records) > 0:
+		// Skip the records from before the topic began in this copy.
 		base := m.Base
 		records := m.Records
 		for len(records) > 0 && base.Offset < l.startOffset {
 			base = records[0].Position
 			records = records[1:]
 		}
+
 		before := l.bytes
 		l.prepend(base, records, p.node.now, &c.used)
 		p.fetch.bytes += int(l.bytes - before)
 		p.shard.grown += int(l.bytes - before)
 		p.nextExpiry = 0
+
 		if !m.Older || l.first <= l.startOffset {
 			c.dropSources(l, allSources)
 		}
 	case m.Older:
-		return false
+		return false // The source is still waiting for these records itself.
 	default:
+		// The source has no older records, but another one may.
 		if i := c.backfill.index(p.fetch.from); i >= 0 {
 			c.dropSources(l, 1<<i)
 		}
@@ -315,6 +346,7 @@ type heldSub struct {
 	deadline time.Duration
 }
 
+// topicIncomplete reports whether a topic still lacks older records.
 func (c *copyLog) topicIncomplete(topic string) bool {
 	l := c.topics.get(topic)
 	return l != nil && l.sources != 0
@@ -336,6 +368,7 @@ func (p *partition) serveHeldSubs() {
 	if p.leader == nil || len(p.leader.held) == 0 {
 		return
 	}
+
 	var wait, ready []heldSub
 	for _, h := range p.leader.held {
 		_, v := p.copy.match(h.sub.Topic, h.sub.Cursor.Pos, (*topicLog).committed)
@@ -345,6 +378,7 @@ func (p *partition) serveHeldSubs() {
 			ready = append(ready, h)
 		}
 	}
+
 	p.leader.held = wait
 	for _, h := range ready {
 		p.respond(h.from, h.sub, true, true)

@@ -8,11 +8,13 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
+// withDefaults fills in the zero fields, and returns an error that lists every invalid one.
 func (c Config) withDefaults() (Config, error) {
 	var errs []error
 	if c.ID == "" {
 		errs = append(errs, errors.New("home: Config.ID is empty: give the ID of this process"))
 	}
+
 	ints := []struct {
 		name string
 		v    *int
@@ -36,6 +38,7 @@ func (c Config) withDefaults() (Config, error) {
 			*f.v = f.def
 		}
 	}
+
 	durations := []struct {
 		name string
 		v    *time.Duration
@@ -56,9 +59,11 @@ func (c Config) withDefaults() (Config, error) {
 			*f.v = f.def
 		}
 	}
+
 	if c.Format == nil {
 		c.Format = func(string) wire.Version { return wire.Newest }
 	}
+
 	if c.MinCopies > 2 {
 		errs = append(errs, fmt.Errorf("home: Config.MinCopies is %d: a message is on two nodes at most", c.MinCopies))
 	}

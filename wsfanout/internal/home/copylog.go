@@ -8,10 +8,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-const (
-	// maxLineage bounds the epochs that a copy remembers.
-	maxLineage = 64
-)
+// maxLineage bounds the epochs that a copy remembers.
+const maxLineage = 64
 
 // A copyLog is one node's copy of a partition.
 //
@@ -106,18 +104,20 @@ func (c *copyLog) internEpochs(e epochs) *epochs {
 	if len(e.ends) > 0 {
 		return new(e)
 	}
+
 	for _, s := range c.shared {
 		if s.last == e.last && s.start == e.start && s.floor == e.floor {
 			return s
 		}
 	}
+
 	c.shared = append(c.shared[max(0, len(c.shared)-maxShared):], new(e))
 	return c.shared[len(c.shared)-1]
 }
 
-// add adds an empty topic that begins at an offset.
-func (c *copyLog) add(name string, e epochs, birth uint64, touched time.Duration) *topicLog {
-	l := &topicLog{name: strings.Clone(name), epochs: noEpochs, first: birth, startOffset: birth, lastUsed: touched}
+// add adds an empty topic that begins at the offset start.
+func (c *copyLog) add(name string, e epochs, start uint64, lastUsed time.Duration) *topicLog {
+	l := &topicLog{name: strings.Clone(name), epochs: noEpochs, first: start, startOffset: start, lastUsed: lastUsed}
 	l.setEpochs(c.internEpochs(e), &c.used)
 	c.used[forTopics] += topicSize(name)
 	c.topics.add(l)
@@ -158,6 +158,7 @@ func (c *copyLog) topicAfter(topic string, prev Position, now time.Duration) *to
 	if l != nil && l.lastPos() == prev {
 		return l
 	}
+
 	e := epochs{start: prev.Epoch, floor: prev.Epoch, last: prev.Epoch}
 	if prev.Offset == c.floor {
 		e.floor = c.floorEpoch
@@ -165,6 +166,7 @@ func (c *copyLog) topicAfter(topic string, prev Position, now time.Duration) *to
 	if l == nil {
 		return c.add(topic, e, prev.Offset, now)
 	}
+
 	c.dropSources(l, allSources)
 	l.reset(c.internEpochs(e), prev.Offset, &c.used)
 	l.startOffset = prev.Offset
@@ -178,6 +180,7 @@ func (c *copyLog) forget(l *topicLog) {
 		c.floor = p.Offset
 		c.floorEpoch = p.Epoch
 	}
+
 	c.dropSources(l, allSources)
 	l.reset(noEpochs, 0, &c.used)
 	c.used[forTopics] -= topicSize(l.name)
@@ -199,7 +202,8 @@ func (c *copyLog) missing(tips []wire.Tip) []wire.Tip {
 	return slices.DeleteFunc(slices.Clone(tips), c.contains)
 }
 
-// worseThan reports whether a received copy is better than c, which may be nil (R4).
+// worseThan reports whether a received copy is better than c, which may be nil. The higher term is
+// better, then the longer copy, then the one with the token (R4).
 func (c *copyLog) worseThan(o *wire.Copy) bool {
 	if c == nil {
 		return true

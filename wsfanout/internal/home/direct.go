@@ -53,16 +53,21 @@ func (p *partition) repeatDirect() {
 	}
 }
 
-// mayDelegate reports whether the leader lets its replica acknowledge a publish. Older members
-// would drop the ancestors of a copy, and a leader that was paused has probably been replaced. An
-// edge on a third node would be two hops from the record when Publish returns, so the caller's next
-// step, such as a revocation, would get there first.
+// mayDelegate reports whether the leader lets its replica acknowledge a publish. It declines in
+// these cases:
+//
+//   - A member is older than V3, and would drop the ancestors of a copy.
+//   - This leader was paused, and has probably been replaced.
+//   - There are maxUnsure uncommitted records already.
+//   - A third node has an edge. That would be two hops from the record when Publish returns, so the
+//     caller's next step, such as a revocation, would get there first.
 func (p *partition) mayDelegate(topic string) bool {
 	n := p.node
 	l := p.leader
 	if p.replica == "" || n.format < wire.V3 || l.needsConfirm || l.unacked.len() >= maxUnsure {
 		return false
 	}
+
 	edges := l.edges[topic]
 	return edges == nil || !slices.ContainsFunc(edges.nodes, func(r registration) bool { return r.node != n.cfg.ID && r.node != p.replica })
 }

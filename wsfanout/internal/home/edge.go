@@ -80,6 +80,7 @@ type client struct {
 	index  int         // the index in edge.joined, or -1 while the client waits
 }
 
+// attach adds a waiting client to the topic's edge, which it creates if necessary.
 func (n *Node) attach(id ClientID, topic string, c *client) {
 	n.detach(id, topic)
 	p := n.partitionOf(topic)
@@ -89,9 +90,11 @@ func (n *Node) attach(id ClientID, topic string, c *client) {
 		p.shard.edges[topic] = e
 		p.edges = append(p.edges, e)
 	}
+
 	e.expires = 0
 	e.clients[id], c.index = c, -1
 	e.waiting = append(e.waiting, id)
+
 	switch e.state {
 	case unsubscribed:
 		e.subscribe()
@@ -100,16 +103,19 @@ func (n *Node) attach(id ClientID, topic string, c *client) {
 	}
 }
 
+// detach removes a client. An edge without clients lingers, and dropIdleEdges ends it.
 func (n *Node) detach(id ClientID, topic string) {
 	e := n.ShardOf(topic).edges[topic]
 	if e == nil || e.clients[id] == nil {
 		return
 	}
+
 	c := e.clients[id]
 	delete(e.clients, id)
 	if c.index < 0 {
 		e.waiting = slices.DeleteFunc(e.waiting, func(x ClientID) bool { return x == id })
 	} else {
+		// The order of joined does not matter, so its last client fills the place.
 		last := len(e.joined) - 1
 		moved := e.joined[last]
 		e.joined[c.index] = moved
@@ -118,6 +124,7 @@ func (n *Node) detach(id ClientID, topic string) {
 			e.clients[moved].index = c.index
 		}
 	}
+
 	if len(e.clients) == 0 {
 		e.expires = n.now + n.cfg.Linger
 	}
@@ -130,11 +137,13 @@ func (e *edge) subscribe() {
 	if p.active.Term.IsZero() {
 		return
 	}
+
 	p.shard.requests++
 	e.state, e.term, e.request = subscribing, p.active.Term, p.shard.requests
 	e.primary = 0
 	e.replays = nil
 	e.replayLimit = 1
+
 	var cur Cursor
 	switch {
 	case e.started:
@@ -144,6 +153,7 @@ func (e *edge) subscribe() {
 		e.primary = e.waiting[0]
 		cur = e.clients[e.primary].cursor
 	}
+
 	p.send(e.term.Node, &wire.Sub{Header: p.header(), Term: e.term, Request: e.request, Topic: e.topic, Cursor: cur})
 }
 
@@ -157,12 +167,17 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 		e.onReplay(m)
 		return
 	}
+
 	if e.state != subscribing || m.Term != e.term || m.Request != e.request {
 		return
 	}
+
 	e.state, e.current = subscribed, m.Current
 	from := e.cur.Pos
 	first := !e.started
+
+	// Decide where the ring continues. It keeps its records only if the response resumes from its
+	// end.
 	switch {
 	case first:
 		e.started = true
@@ -175,10 +190,14 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 	case m.Answer != wire.Resumed || e.log.count == 0:
 		e.restart(m.Start)
 	}
+
 	e.cur.Start(m.Start)
 	for _, r := range m.Records {
 		e.appendRecord(r)
 	}
+
+	// The first response is to the cursor of the primary client, so that client gets it as its
+	// Answer. A later one is to the edge's own cursor, which all joined clients share.
 	if c := e.clients[e.primary]; first && c != nil {
 		e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool { return id == e.primary })
 		e.answerClient(e.primary, c, &Answer{Kind: m.Answer, Reason: m.Reason, Start: m.Start, Records: m.Records})
@@ -191,6 +210,7 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 		p.shard.stats.Delivered += uint64(len(m.Records))
 		p.shard.out.Events = append(p.shard.out.Events, d)
 	}
+
 	e.serve()
 }
 
@@ -219,7 +239,10 @@ func (e *edge) serve() {
 	if e.state != subscribed || len(e.waiting) == 0 {
 		return
 	}
+
 	p.trimBeforeRead(e.log, &p.edgeUsage)
+
+	// Filter the waiting clients in place.
 	waiting := e.waiting
 	e.waiting = e.waiting[:0]
 	for _, id := range waiting {
@@ -232,6 +255,7 @@ func (e *edge) serve() {
 			e.waiting = append(e.waiting, id)
 		}
 	}
+
 	for len(e.replays) < e.replayLimit {
 		var next *client
 		for _, id := range e.waiting {
@@ -242,6 +266,7 @@ func (e *edge) serve() {
 		if next == nil {
 			return
 		}
+
 		p.shard.requests++
 		e.replays = append(e.replays, replayRequest{p.shard.requests, next.cursor.Clone(), next.window})
 		p.send(e.term.Node, &wire.Sub{
@@ -256,6 +281,7 @@ func (e *edge) serve() {
 	}
 }
 
+// replayInFlight reports whether a request in flight has the cursor and window of a client.
 func (e *edge) replayInFlight(c *client) bool {
 	return slices.ContainsFunc(e.replays, func(q replayRequest) bool { return q.serves(c) })
 }
@@ -268,6 +294,7 @@ func (e *edge) since(at Position) ([]*Record, bool) {
 	return e.log.after(at.Offset, e.log.last(), e.partition.shard.now), true
 }
 
+// holds reports whether the ring has a position and everything after it.
 func (e *edge) holds(at Position) bool {
 	return e.log != nil && e.log.holds(at)
 }
@@ -280,9 +307,11 @@ func (e *edge) onReplay(m *wire.SubOK) {
 	if i < 0 || e.state != subscribed || m.Term != e.term {
 		return
 	}
+
 	q := e.replays[i]
 	e.replays = slices.Delete(e.replays, i, i+1)
 	e.replayLimit = min(2*e.replayLimit, maxReplays)
+
 	end := m.Start
 	if k := len(m.Records); k > 0 {
 		end = m.Records[k-1].Position
@@ -299,6 +328,7 @@ func (e *edge) onReplay(m *wire.SubOK) {
 	if end == e.cur.Pos {
 		e.extend(m.Start, records)
 	}
+
 	e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool {
 		c := e.clients[id]
 		if !q.serves(c) || q.request <= c.after {
@@ -353,11 +383,13 @@ func (p *partition) onLive(m *wire.Live) {
 	if e.state != subscribed || m.Term != e.term {
 		return
 	}
+
 	r := m.Record
 	if r.Kind == wire.Ephemeral {
 		e.deliver(Record{Kind: wire.Ephemeral, ID: strings.Clone(r.ID), Data: bytes.Clone(r.Data)})
 		return
 	}
+
 	if !e.started {
 		return
 	}
@@ -371,8 +403,9 @@ func (p *partition) onLive(m *wire.Live) {
 	e.deliver(e.log.read(e.appendRecord(r), r.Position))
 }
 
-// deliverReplicated delivers a record that this node has just accepted as the replica, if it follows
-// the position of this node's edge (R29). It reports whether it did.
+// deliverReplicated delivers a record that this node has just accepted as the replica, if it
+// follows the position of this node's edge. That saves the leader's LIVE (R29). It reports whether
+// it did.
 func (p *partition) deliverReplicated(m *wire.Rep) bool {
 	if len(p.edges) == 0 {
 		return false
@@ -392,6 +425,7 @@ type delivery struct {
 	records [1]*Record
 }
 
+// deliver outputs a record for the joined clients.
 func (e *edge) deliver(r Record) {
 	s := e.partition.shard
 	if len(e.joined) == 0 {
@@ -413,6 +447,8 @@ func (e *edge) deliver(r Record) {
 	s.out.Events = append(s.out.Events, &d.Deliver)
 }
 
+// onResub renews the subscriptions of a term, because the leader may have lost or dropped them
+// (R17).
 func (p *partition) onResub(m *wire.Resub) {
 	for _, e := range p.edges {
 		if e.state == subscribed && e.term == m.Term {
@@ -421,12 +457,13 @@ func (p *partition) onResub(m *wire.Resub) {
 	}
 }
 
-// sendDigest sends the leader a hash of the topics to which this node is subscribed. It sends
-// nothing while a subscription is in flight.
+// sendDigest sends the leader a hash of the topics to which this node is subscribed, from which the
+// leader finds lost subscriptions (R17). It sends nothing while a subscription is in flight.
 func (p *partition) sendDigest() {
 	if len(p.edges) == 0 || p.active.Term.IsZero() {
 		return
 	}
+
 	var sum uint64
 	for _, e := range p.edges {
 		if e.state != subscribed || e.term != p.active.Term {
@@ -444,6 +481,7 @@ func (p *partition) dropIdleEdges() {
 		if e.expires == 0 || e.expires > n.now {
 			return false
 		}
+
 		if e.state != unsubscribed {
 			p.send(e.term.Node, &wire.Unsub{Header: p.header(), Term: e.term, Request: e.request, Topic: e.topic})
 		}

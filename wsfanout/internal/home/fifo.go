@@ -12,6 +12,7 @@ func (q *fifo[T]) all() []T { return q.items[q.head:] }
 func (q *fifo[T]) len() int { return len(q.items) - q.head }
 
 func (q *fifo[T]) push(x T) {
+	// Reuse the space before head instead of growing, if that is more than half of the slice.
 	if len(q.items) == cap(q.items) && q.head > len(q.items)/2 {
 		n := copy(q.items, q.all())
 		clear(q.items[n:])
@@ -21,6 +22,7 @@ func (q *fifo[T]) push(x T) {
 	q.items = append(q.items, x)
 }
 
+// remove removes the i-th item. It moves the items before it, so its cost grows with i.
 func (q *fifo[T]) remove(i int) {
 	all := q.all()
 	copy(all[1:i+1], all[:i])

@@ -13,11 +13,13 @@ func (n *Node) GroupByShard(messages []Message) {
 	if len(messages) < 4 || len(n.shards) > maxShards {
 		return
 	}
+
 	var (
 		window [groupWindow]Message
 		shards [groupWindow]uint8
 	)
 	for len(messages) > 0 {
+		// This is a counting sort of one window, which ends early at a message without a shard.
 		var next [maxShards + 1]int // after the sums below, the next index for each shard
 		size := 0
 		for ; size < min(len(messages), groupWindow); size++ {
@@ -28,6 +30,7 @@ func (n *Node) GroupByShard(messages []Message) {
 			window[size], shards[size] = messages[size], uint8(s.index)
 			next[s.index+1]++
 		}
+
 		for i := range maxShards {
 			next[i+1] += next[i]
 		}
@@ -35,6 +38,7 @@ func (n *Node) GroupByShard(messages []Message) {
 			messages[next[s]] = window[i]
 			next[s]++
 		}
+
 		messages = messages[max(size, 1):]
 	}
 }

@@ -38,6 +38,7 @@ type idWindow struct {
 	forks map[windowID]forkReport // the gap records of forks, by topic and "fork:epoch"
 }
 
+// These constants describe the layout of a slot, and the accounting of forks.
 const (
 	indexBits = 36
 	indexMask = 1<<indexBits - 1
@@ -78,6 +79,7 @@ func (k windowID) hash() uint64 {
 	return maphash.String(hashSeed, k.id) ^ mix(maphash.String(hashSeed, k.topic))
 }
 
+// add remembers the position of an ID. It first grows the index if that is three quarters full.
 func (w *idWindow) add(k windowID, at Position, now time.Duration) {
 	if 4*w.used >= 3*len(w.slots) {
 		w.reindex(w.used+w.used/2, 0)
@@ -105,6 +107,7 @@ func (w *idWindow) start(hash uint64) int {
 	return int(slot)
 }
 
+// next returns the slot that a search visits after slot.
 func (w *idWindow) next(slot int) int {
 	slot++
 	if slot == len(w.slots) {
@@ -141,23 +144,28 @@ func (w *idWindow) compact() {
 		*w = idWindow{}
 		return
 	}
+
 	live := 0
 	for _, value := range w.slots {
 		if int(value&indexMask) > w.head {
 			live++
 		}
 	}
+
 	w.reindex(live, w.head)
 	w.ids.Data = slices.Clone(w.ids.Data[w.head:])
 	w.head = 0
 }
 
+// find returns the position of an ID that has not expired.
 func (w *idWindow) find(k windowID) (Position, bool) {
 	if w.used == 0 {
 		return Position{}, false
 	}
+
 	h := k.hash()
 	for slot := w.start(h); w.slots[slot] != 0; slot = w.next(slot) {
+		// Compare the hash bits first, so that most slots are ruled out without decoding their entry.
 		if i := int(w.slots[slot]&indexMask) - 1; (w.slots[slot]^h)>>indexBits == 0 && i >= w.head {
 			if id, _ := w.ids.At(i); id.ID == k.id && id.Topic == k.topic {
 				return id.At, true
@@ -186,6 +194,7 @@ func (w *idWindow) expire(before time.Duration, size int) (n int) {
 		}
 		w.head = next
 	}
+
 	if w.head > len(w.ids.Data)/8 {
 		w.compact()
 	}
@@ -200,15 +209,19 @@ func (w *idWindow) snapshot(now time.Duration) wire.IDList {
 	return wire.IDList{Clock: now + w.skew, Epochs: slices.Clone(w.ids.Epochs), Data: slices.Clip(w.ids.Data[w.head:])}
 }
 
+// restoreWindow builds a window from the result of snapshot. It retains the bytes of ids.
 func restoreWindow(ids wire.IDList, now time.Duration) idWindow {
 	if len(ids.Data) == 0 {
 		return idWindow{}
 	}
+
 	w := idWindow{ids: ids, skew: ids.Clock - now}
+	// The entries vary in length, so they are counted before the index is sized.
 	n := 0
 	for i := 0; i < len(ids.Data); n++ {
 		_, i = ids.At(i)
 	}
+
 	w.reindex(n, 0)
 	for i := 0; i < len(ids.Data); {
 		id, next := ids.At(i)

@@ -29,14 +29,14 @@ import (
 type leaderState struct {
 	edges           map[string]*edgeSet // by topic
 	unacked         fifo[unackedRecord]
-	handled         []handledPublish
+	handled         []handledPublish // by origin; see inOrder
 	unconfirmed     []unconfirmedSub // subscriptions that wait for CONFIRMED, oldest first
 	lastConfirm     uint64           // the number of the latest CONFIRM
 	needsConfirm    bool             // set from a pause until the next CONFIRMED (R23)
 	withheld        map[string]bool  // edges that were dropped and must subscribe again (R17)
 	returns         []returnRequest  // in order of arrival
-	held            []heldSub
-	replicaComplete bool // the replica has finished its backfill
+	held            []heldSub        // subscriptions that wait for the backfill (R22)
+	replicaComplete bool             // the replica has finished its backfill
 }
 
 func newLeaderState() *leaderState {
@@ -91,6 +91,7 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 	n := p.node
 	c := p.copy
 	if p.role != leading {
+		// The origin sends the publish again to the next leader that it learns of (R11).
 		p.onWant()
 		if !p.active.Term.IsZero() && p.active.Term.Node != n.cfg.ID {
 			p.send(from, &wire.Active{Header: p.header(), Term: p.active.Term, Replica: p.active.Replica})
@@ -120,10 +121,10 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 	}
 
 	switch {
-	case known && p.addWaitingOrigin(m.Topic, at, from):
+	case known && p.addWaitingOrigin(m.Topic, at, from): // The record is still uncommitted.
 	case known && p.copies() >= n.cfg.MinCopies:
 		p.acknowledge(from, m.Topic, m.ID, at, p.copies())
-	case known:
+	case known: // The record has too few copies to be acknowledged.
 	case p.copies() < n.cfg.MinCopies:
 		p.send(from, &wire.PubAck{Header: p.header(), Topic: m.Topic, ID: m.ID, NoReplica: true})
 	default:
@@ -158,6 +159,7 @@ func (p *partition) addWaitingOrigin(topic string, at Position, origin string) b
 	return false
 }
 
+// acknowledge sends PUBACK to an origin.
 func (p *partition) acknowledge(origin, topic, id string, at Position, copies int) {
 	m := p.shard.pool.PubAcks.New()
 	*m = wire.PubAck{Header: p.header(), Topic: topic, ID: id, At: at, Copies: copies}
@@ -297,12 +299,12 @@ func (p *partition) commit(m *wire.RepAck) {
 // unregisters an edge that is unreachable or too slow, so that no records pile up for it;
 // requestResubscribe follows when it has recovered (R17).
 func (p *partition) sendLive(topic string, prev Term, r *Record, served string) {
-	i := p.leader.edges[topic]
-	if i == nil {
+	edges := p.leader.edges[topic]
+	if edges == nil {
 		return
 	}
 
-	i.nodes = slices.DeleteFunc(i.nodes, func(x registration) bool {
+	edges.nodes = slices.DeleteFunc(edges.nodes, func(x registration) bool {
 		if x.node == served {
 			return false
 		}
@@ -316,7 +318,7 @@ func (p *partition) sendLive(topic string, prev Term, r *Record, served string) 
 		p.send(x.node, m)
 		return false
 	})
-	if len(i.nodes) == 0 {
+	if len(edges.nodes) == 0 {
 		delete(p.leader.edges, topic)
 	}
 }
@@ -335,16 +337,21 @@ func (p *partition) onReturn(from string, m *wire.Return) {
 	if p.role != leading || m.Term != p.term {
 		return
 	}
-	at := map[string]uint64{}
+
+	// m.Tips holds the sender's orphans, then m.Unsure unsure ends, then the m.Own committed ends
+	// of its copy.
+	gapOffsets := map[string]uint64{}
 	tips := m.Tips
-	own := len(m.Tips) - m.Own
+	ownStart := len(m.Tips) - m.Own
 	if p.copy.extends(m.CopyTerm, m.Length) {
 		// The sender's copy is a prefix of this log, even if some of its topics are forgotten here.
-		tips = tips[:own]
+		tips = tips[:ownStart]
 	}
 	if p.copy.descendsFrom(m.Delegated) {
-		tips = slices.Concat(tips[:own-m.Unsure], tips[own:])
+		// This log has every record that the replica of that term accepted, so an unsure end that is missing here was never acknowledged (R31).
+		tips = slices.Concat(tips[:ownStart-m.Unsure], tips[ownStart:])
 	}
+
 	for _, t := range tips {
 		if p.copy.contains(t) {
 			continue
@@ -353,9 +360,10 @@ func (p *partition) onReturn(from string, m *wire.Return) {
 		if !ok {
 			pos = p.replicate(p.newGap(t.Topic, forkID(t.At), ReasonFork), "")
 		}
-		at[t.Topic] = max(at[t.Topic], pos.Offset)
+		gapOffsets[t.Topic] = max(gapOffsets[t.Topic], pos.Offset)
 	}
-	p.leader.returns = append(p.leader.returns, returnRequest{from, at})
+
+	p.leader.returns = append(p.leader.returns, returnRequest{from, gapOffsets})
 	p.confirmReturns()
 }
 

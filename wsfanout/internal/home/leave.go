@@ -15,8 +15,10 @@ func (n *Node) HandedOver() bool {
 	if n.noSuccessor() {
 		return true
 	}
+
 	for i := range n.partitions {
 		p := &n.partitions[i]
+		// The node has a term, a copy or orphans, or knows of a promise above the active term.
 		if p.role != idle || p.copy != nil || len(p.orphans) > 0 || p.promised.Term.Compare(p.active.Term) > 0 {
 			return false
 		}
@@ -35,6 +37,7 @@ func (n *Node) Stranded() bool {
 			return false
 		}
 	}
+
 	s := n.Stats()
 	return s.Publishing+s.Solo+s.Backfilling == 0
 }

@@ -2,6 +2,7 @@ package home
 
 import "github.com/nines-go/nines/wsfanout/internal/wire"
 
+// A matchResult says how a position relates to a topic's log.
 type matchResult uint8
 
 const (
@@ -10,14 +11,16 @@ const (
 	present                    // the ring has all records after it
 )
 
-// match looks for a position in a topic's log, up to the offset that limit returns (R15). If the
-// position is present, start is this log's form of it, which differs from p if p is the start of
-// the topic in an earlier epoch.
+// match looks for a position in a topic's log, up to the offset that limit returns. A position is
+// in a log if the record at its offset has its epoch (R15). If the position is present, start is
+// this log's form of it, which differs from p if p is the start of the topic in an earlier epoch.
 func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64) (start Position, v matchResult) {
 	l := c.topics.get(topic)
 	if l == nil {
+		// An unknown topic is matched like an empty one that begins at the floor.
 		l = &topicLog{epochs: &epochs{floor: c.floorEpoch}, first: c.floor, startOffset: c.floor}
 	}
+
 	if l.neverWritten() {
 		switch {
 		case p.Offset == l.first && c.matchesStart(l, p.Epoch, c.epoch()):
@@ -27,30 +30,33 @@ func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64) 
 		}
 		return Position{}, absent
 	}
+
 	switch {
-	case p.Offset > limit(l):
+	case p.Offset > limit(l): // past the end
 		return Position{}, absent
-	case p.Offset > l.first:
+	case p.Offset > l.first: // in the ring
 		if at := l.at(p.Offset); at.Epoch == p.Epoch {
 			return at, present
 		}
 		return Position{}, absent
-	case p.Offset == l.first:
+	case p.Offset == l.first: // just before the ring
 		if l.base().Epoch == p.Epoch || (p.Offset == l.startOffset && c.matchesStart(l, p.Epoch, l.epochs.start)) {
 			return l.base(), present
 		}
 		return Position{}, absent
-	case p.Offset == l.startOffset:
+	case p.Offset == l.startOffset: // at the start of a topic whose first records are trimmed
 		if c.matchesStart(l, p.Epoch, l.epochs.start) {
 			return Position{}, trimmed
 		}
 		return Position{}, absent
-	case p.Offset < l.startOffset:
+	case p.Offset < l.startOffset: // from before the topic was forgotten and began again
 		if c.hasEpoch(p.Epoch) {
 			return Position{}, trimmed
 		}
 		return Position{}, absent
 	}
+
+	// The record at this offset is trimmed, so the remembered ends of the epochs decide.
 	marks := l.marks(nil)
 	for i, m := range marks {
 		if m.Epoch == p.Epoch {

@@ -25,6 +25,7 @@ type usage [numClasses]int
 
 func (u usage) total() int { return u[forRecords] + u[forTopics] + u[forIDs] }
 
+// add adds v to u if sign is 1, and subtracts it if sign is -1.
 func (u *usage) add(v usage, sign int) {
 	for c := range u {
 		u[c] += sign * v[c]
@@ -37,6 +38,7 @@ var reservedQuarters = [numClasses]int{forRecords: 1, forTopics: 1, forIDs: 2}
 // topicSize returns the memory of a topic without records.
 func topicSize(name string) int { return int(unsafe.Sizeof(topicLog{})) + (len(name)+15)&^15 }
 
+// usage returns the memory of the partition's copy and of the rings of its edges.
 func (p *partition) usage() usage {
 	u := p.edgeUsage
 	if c := p.copy; c != nil {
@@ -77,8 +79,10 @@ func (p *partition) noteAppend(l *topicLog, r *Record, u *usage) {
 	l.lastUsed = p.shard.now
 	p.shard.grown += sizeOf(r) + topicSize(l.name)
 	p.nextExpiry = min(p.nextExpiry, p.shard.now-r.Age+min(age, p.node.cfg.IdleAge))
+
 	if int(l.bytes) > size {
 		p.oversized = true
+		// A ring far beyond any limit is trimmed at once. Its size must fit into the 32 bits of l.bytes.
 		if l.bytes > MaxRingBytes+MaxRingBytes/2 {
 			p.trimRing(l, u)
 		}
@@ -124,6 +128,7 @@ func (p *partition) trim() {
 	if p.leader != nil {
 		p.leader.unacked.shrink()
 	}
+
 	if c != nil {
 		c.ids.expire(n.now-n.cfg.WindowAge, math.MaxInt)
 		c.sessions = slices.DeleteFunc(c.sessions, func(s *session) bool {
@@ -131,9 +136,11 @@ func (p *partition) trim() {
 			return n.now-s.lastUsed > n.cfg.WindowAge
 		})
 	}
+
 	if p.nextExpiry > n.now && !p.oversized {
 		return
 	}
+
 	p.nextExpiry = n.now + min(n.cfg.RingAge, n.cfg.IdleAge)
 	p.oversized = false
 	p.eachRing(func(l *topicLog, u *usage) { p.nextExpiry = min(p.nextExpiry, p.trimRing(l, u)) })
@@ -164,11 +171,13 @@ func (p *partition) forgetIdle(before time.Duration, evict bool) time.Duration {
 	if c == nil || (p.role != leading && p.role != idle) {
 		return oldest
 	}
+
 	c.topics.remove(func(l *topicLog) bool {
 		if (l.lastUsed >= before && l.lastUsed >= oldest) || l.uncommitted > 0 || (l.count > 0 && l.keep.Millis != 0 && !evict) ||
 			(p.leader != nil && p.leader.edges[l.name] != nil) {
 			return false
 		}
+
 		if l.lastUsed >= before {
 			oldest = l.lastUsed
 			return false
@@ -179,9 +188,9 @@ func (p *partition) forgetIdle(before time.Duration, evict bool) time.Duration {
 	return oldest
 }
 
-// A sweep evicts the oldest state of a class. It visits the partitions in turn and drops state that
-// is older than its horizon, which advances after each round. The state therefore needs no ordering
-// by age.
+// A sweep evicts the oldest state of a class. It visits the partitions in rotation and drops state
+// that is older than its horizon, which advances after each round. The state therefore needs no
+// ordering by age.
 type sweep struct {
 	next        int // the next partition to visit
 	horizon     time.Duration
@@ -200,18 +209,23 @@ func (n *Node) Evict(now time.Duration) {
 // ticks.
 const maxVisits = 16 << 10
 
+// evict frees memory until the node uses at most 15/16 of Config.NodeBytes, as far as the classes
+// allow. Within the budget it stops after maxVisits topics, and the next call continues.
 func (n *Node) evict() {
 	for i := range n.shards {
 		n.shards[i].grown = 0
 	}
+
 	u := n.usage()
 	target := n.cfg.NodeBytes - n.cfg.NodeBytes/16
 	n.nearBudget = u.total() > target
 	if !n.nearBudget {
 		return
 	}
+
 	visits := 0
 	more := func() bool { return u.total() > n.cfg.NodeBytes || (u.total() > target && visits < maxVisits) }
+	// change runs fn, and accounts for the topics that it visits and the memory that it frees.
 	change := func(p *partition, fn func()) {
 		visits += len(p.edges)
 		if p.copy != nil {
@@ -221,11 +235,15 @@ func (n *Node) evict() {
 		fn()
 		u.add(p.usage(), 1)
 	}
+
+	// Rings that exceed their own limits go first.
 	for i := 0; i < len(n.partitions) && more(); i++ {
 		if p := &n.partitions[i]; p.oversized {
 			change(p, p.trim)
 		}
 	}
+
+	// Then each class loses its oldest state, down to its reserved share.
 	for c := range numClasses {
 		s := &n.sweeps[c]
 		for s.pausedUntil <= n.now && more() && u[c] > n.cfg.NodeBytes/4*reservedQuarters[c] {
@@ -238,6 +256,8 @@ func (n *Node) evict() {
 			if s.next != 0 {
 				continue
 			}
+
+			// A round is complete. The horizon moves a quarter of the way from the oldest state to now.
 			if s.oldest == never {
 				s.pausedUntil = n.now + n.cfg.Retry
 			} else {
@@ -263,6 +283,7 @@ func (p *partition) evict(c memoryClass, before time.Duration, need int) time.Du
 		oldest = p.forgetIdle(before, true)
 	case p.copy != nil:
 		w := &p.copy.ids
+		// IDs that have expired anyway do not count as evicted.
 		w.expire(p.node.now-p.node.cfg.WindowAge, math.MaxInt)
 		p.shard.stats.EvictedIDs += uint64(w.expire(before, need))
 		oldest = w.oldest()

@@ -10,13 +10,15 @@ import (
 // node joins, drains or returns. Config.Moves limits them, so that no topic waits behind much
 // data. A partition that has lost its leader or replica does not queue (R22).
 
-// startMove proposes a term for a planned move, or queues the move if too many are running.
+// startMove proposes a term for a planned move, or queues the move if too many are running. A move
+// counts with the size of its copy, up to Config.HotBytes, so that many small ones run at once.
 func (p *partition) startMove() {
 	n := p.node
 	if p.moveBytes == 0 && n.moveBytes >= n.cfg.Moves*n.cfg.HotBytes {
 		p.setMoveQueued(true)
 		return
 	}
+
 	size := n.cfg.HotBytes
 	if p.role == leading && !p.copy.incomplete() { // otherwise the size is not known
 		size = min(size, 1+p.copy.snapshotSize(size))
@@ -27,6 +29,7 @@ func (p *partition) startMove() {
 	}
 }
 
+// setMoveQueued sets moveQueued and keeps Node.queuedMoves in step.
 func (p *partition) setMoveQueued(on bool) {
 	if p.moveQueued != on {
 		p.moveQueued = on
@@ -58,11 +61,13 @@ func (n *Node) startQueuedMove() bool {
 	if n.queuedMoves == 0 || n.moveBytes >= n.cfg.Moves*n.cfg.HotBytes {
 		return false
 	}
+
 	for i := range n.partitions {
 		p := &n.partitions[i]
 		if !p.moveQueued {
 			continue
 		}
+
 		p.setMoveQueued(false)
 		if p.role == idle {
 			p.maybePropose()
@@ -80,6 +85,7 @@ func (n *Node) startQueuedBackfills() bool {
 	if !n.mayFetch {
 		return false
 	}
+
 	n.mayFetch = false
 	for i := range n.partitions {
 		if n.activeFetches >= n.cfg.Moves {
@@ -105,6 +111,8 @@ func (p *partition) sendWant() {
 	}
 }
 
+// onWant notes that a publish waits for this node's proposal, which may then skip the queue of
+// installs (R27).
 func (p *partition) onWant() {
 	if p.role == preparing {
 		p.wanted = p.term
@@ -121,6 +129,7 @@ func (p *partition) admitInstall() bool {
 		}
 		return false
 	}
+
 	p.installBytes = p.copy.snapshotSize(n.cfg.HotBytes)
 	n.installBytes += p.installBytes
 	return true
@@ -138,9 +147,11 @@ func (n *Node) startDeferredInstall() bool {
 	if i < 0 {
 		return false
 	}
+
 	p := n.deferredInstalls[i]
 	p.installDeferred, n.deferredInstalls = false, slices.Delete(n.deferredInstalls, i, i+1)
 	n.mayFetch = n.mayFetch || len(n.deferredInstalls) == 0
+
 	if p.role == preparing {
 		p.collectPromises()
 	}

@@ -49,7 +49,7 @@ var mutations = []struct {
 	{"choose and register in one step", "chaos", 27, mutant.Patch{ // R16
 		{"leader.go", "type leaderState struct {", "type leaderState struct { delayed []func()"},
 		{"subscribe.go", "if !m.ReplayOnly {", "if !m.ReplayOnly { p.leader.delayed = append(p.leader.delayed, func() {"},
-		{"subscribe.go", "i.set(from, m.Request)", "i.set(from, m.Request) })"},
+		{"subscribe.go", "edges.set(from, m.Request)", "edges.set(from, m.Request) })"},
 		{"tick.go", "if p.fetch != nil ||",
 			"if l := p.leader; l != nil { for _, f := range l.delayed { f() }; l.delayed = nil }; if p.fetch != nil ||"},
 	}},
@@ -74,10 +74,10 @@ var mutations = []struct {
 			"if o := m.Cursor.Pos.Offset; l != nil && l.first <= o && o <= l.committed() { at, v = c.position(l, o), present }; empty := m.Cursor.IsZero()"},
 	}},
 	{"records of the same term only", "flap", 51, mutant.Patch{ // R17
-		{"edge.go", "e.state != subscribed || m.Term != e.term {\n\t\treturn\n\t}\n\tr :=", "false {}; r :="},
+		{"edge.go", "e.state != subscribed || m.Term != e.term {\n\t\treturn\n\t}\n\n\tr :=", "false {}; r :="},
 	}},
 	{"the newer request wins", "24-newer-request", 0, mutant.Patch{ // R17
-		{"subscribe.go", "request > i.nodes[k].request", "true"},
+		{"subscribe.go", "request > s.nodes[k].request", "true"},
 	}},
 	{"a record must follow", "25-hole", 0, mutant.Patch{ // R17
 		{"edge.go", "r.Offset != e.cur.Pos.Offset+1 || m.Prev != e.cur.Pos.Epoch", "false"},

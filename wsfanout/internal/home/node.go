@@ -22,12 +22,12 @@ type Node struct {
 	leftGracefully map[string]bool // processes that sent BYE
 	slowPeers      map[string]bool // peers that cannot keep up; see SetPeerSlow
 
-	format      wire.Version  // the newest one that every member reads (R30, R32)
+	format      wire.Version  // the newest that every member reads; direct acks and spans need it (R30, R32)
 	directAfter time.Duration // until then, only leaders may acknowledge this node's publishes (R30)
 
 	shards []Shard
 
-	installBytes     int          // the sum of partition.installBytes (R27)
+	installBytes     int          // the size of the INSTALLs in flight: the sum of partition.installBytes (R27)
 	deferredInstalls []*partition // complete proposals that wait for installBytes to fall
 
 	moveBytes     int  // the size of the planned moves in progress
@@ -36,7 +36,7 @@ type Node struct {
 	mayFetch      bool // a waiting backfill may be able to start
 
 	nextAnnounce time.Duration
-	nextTrim     int
+	nextTrim     int // the partition that trim visits next
 	sweeps       [numClasses]sweep
 	nearBudget   bool // the budget was nearly used up when it was last enforced
 
@@ -49,6 +49,7 @@ func New(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Node{
 		cfg:            cfg,
 		partitions:     make([]partition, cfg.Partitions),
@@ -57,6 +58,7 @@ func New(cfg Config) (*Node, error) {
 		slowPeers:      map[string]bool{},
 	}
 	n.view.init()
+
 	for i := range n.shards {
 		n.shards[i] = Shard{node: n, index: i, edges: map[string]*edge{}, byID: map[windowID]*pendingPublish{}}
 	}
@@ -107,6 +109,8 @@ func (n *Node) Receive(now time.Duration, from string, messages []Message) {
 		n.handle(from, m)
 		n.runPending()
 	}
+
+	// Contacts that the frame has withdrawn leave the view only now; see dropWithdrawnContacts.
 	if len(n.introducedBy) > 0 {
 		n.expireContacts()
 		n.runPending()
@@ -119,6 +123,7 @@ func (n *Node) handle(from string, m Message) {
 		n.onBye(from, b)
 		return
 	}
+
 	if m.Partition() < 0 || m.Partition() >= len(n.partitions) {
 		return
 	}
@@ -127,7 +132,7 @@ func (n *Node) handle(from string, m Message) {
 	case *wire.Prepare:
 		n.noteContact(from, "")
 		if m.Replica != "" && n.fateOf(m.Replica) == Unknown {
-			// The proposer may die before this node hears of the replica in any other way.
+			// The proposer may die before this node learns of the replica in any other way.
 			n.noteContact(m.Replica, from)
 		}
 		p.onPrepare(from, m)
@@ -283,12 +288,13 @@ func (n *Node) Paused(now, gap time.Duration) {
 
 // SetPeerSlow reports that a peer cannot keep up with the frames for it, or that it has recovered.
 // In between, the peer is sent no LIVE or ephemeral messages (R17).
-func (n *Node) SetPeerSlow(now time.Duration, id string, behind bool) {
+func (n *Node) SetPeerSlow(now time.Duration, id string, slow bool) {
 	n.advanceClock(now)
-	if behind {
+	if slow {
 		n.slowPeers[id] = true
 		return
 	}
+
 	delete(n.slowPeers, id)
 	for i := range n.partitions {
 		n.partitions[i].requestResubscribe(id)

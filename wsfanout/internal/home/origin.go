@@ -9,7 +9,7 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// A pendingPublish is a publish of this node that has not been acknowledged (R11).
+// A pendingPublish is a publish that the origin keeps until it is acknowledged (R11).
 //
 // It is sent to the current leader, and again to each new one. It ends with a PUBACK, or when all
 // its waiters have been canceled or have timed out. A refusal for lack of a replica does not end
@@ -35,12 +35,13 @@ type waiter struct {
 // maxFreePublishes bounds the finished publishes that a shard keeps for reuse.
 const maxFreePublishes = 256
 
-// publish starts a publish (R11). Concurrent publishes with the same ID share one pendingPublish.
+// publish starts a publish, and sends it if the send window has room (R11). Concurrent publishes
+// with the same ID share one pendingPublish.
 func (n *Node) publish(pub Publish) (Handle, error) {
 	if pub.Topic == "" || len(pub.Topic) > 255 {
 		return 0, errTopic
 	}
-	startsWithNUL := pub.ID != "" && pub.ID[0] == 0
+	startsWithNUL := pub.ID != "" && pub.ID[0] == 0 // reserved for gap records; see gapPrefix
 	if len(pub.ID) > wire.MaxID || !utf8.ValidString(pub.ID) || startsWithNUL {
 		return 0, errID
 	}
@@ -52,6 +53,7 @@ func (n *Node) publish(pub Publish) (Handle, error) {
 	h := Handle(p.lastSeq*uint64(len(n.partitions)) + uint64(p.id))
 
 	if pub.Ephemeral {
+		// An ephemeral message is dropped rather than queued for a leader that is unreachable or slow.
 		if n.isMember(p.active.Term.Node) && !n.slowPeers[p.active.Term.Node] {
 			m := s.pool.Pubs.New()
 			*m = wire.Pub{Header: p.header(), Topic: pub.Topic, ID: pub.ID, Data: pub.Data, Ephemeral: true}
@@ -126,6 +128,7 @@ func (p *partition) sendPublish(i int) bool {
 		pending.directUntil = p.shard.now + p.node.cfg.Retry/2
 	}
 	if i > 0 {
+		// The leader appends a publish only after the one before it (R26).
 		m.After = pubs[i-1].seq
 	}
 	p.send(p.active.Term.Node, m)
@@ -158,6 +161,7 @@ func (p *partition) removePublish(i int) {
 	if i < p.window.admitted {
 		p.window.admitted--
 	}
+
 	if !pending.Generated {
 		delete(s.byID, windowID{pending.Topic, pending.ID})
 	}
@@ -167,7 +171,8 @@ func (p *partition) removePublish(i int) {
 	}
 }
 
-// cancel sends no waiting publish, because that could be a later one of a batch that is being
+// cancel removes the waiter with a handle, and abandons its publish if that was the last. It sends
+// no publish that waits for the window, because that could be a later one of a batch that is being
 // canceled.
 func (n *Node) cancel(h Handle) {
 	p := &n.partitions[uint64(h)%uint64(len(n.partitions))]
@@ -192,12 +197,14 @@ func (p *partition) finishPublish(m *wire.PubAck) {
 	if i < 0 {
 		return
 	}
+
 	pending := p.publishes.all()[i]
 	p.endFlight(pending)
 	if m.NoReplica {
 		pending.refused = true
 		return
 	}
+
 	for _, w := range pending.waiters {
 		p.shard.out.Acks = append(p.shard.out.Acks, Ack{Handle: w.handle, Topic: pending.Topic, ID: pending.ID, At: m.At, Copies: m.Copies})
 	}
@@ -216,6 +223,7 @@ func (p *partition) expirePublishes() {
 			p.shard.out.Acks = append(p.shard.out.Acks, Ack{Handle: pending.waiters[0].handle, Topic: pending.Topic, ID: pending.ID, Err: err})
 			pending.waiters = pending.waiters[1:]
 		}
+
 		if len(pending.waiters) == 0 {
 			p.abandonPublish(i)
 			i--

@@ -56,7 +56,7 @@ type partition struct {
 	// best replica candidate other than this node, or "" if there is none.
 	first, second string
 
-	promised  wire.TermInfo   // the highest term that this node has promised or heard of
+	promised  wire.TermInfo   // the highest term that this node has promised or learned of
 	openTerms []wire.TermInfo // the known terms above active; any of them may have become active
 	active    wire.TermInfo   // the highest term known to be active; its proposer is the leader
 	offered   Term            // the highest term offered to this node
@@ -88,7 +88,7 @@ type partition struct {
 	lastSeq   uint64                // the sequence number of the latest publish (R26)
 	window    windowShare
 
-	nextCheck  time.Duration // when the tick next applies R1
+	nextCheck  time.Duration // when the tick next checks whether to propose (R1)
 	nextExpiry time.Duration // no record or topic expires before this time
 	oversized  bool          // a ring may exceed its size limit
 }
@@ -104,8 +104,8 @@ func (p *partition) send(to string, m wire.Message) { p.shard.send(to, false, m)
 
 func (p *partition) header() wire.Header { return wire.Header{Part: p.id} }
 
-// recordTerm records a term that this node has promised or heard of, and merges new facts about its
-// replica into openTerms.
+// recordTerm records a term that this node has promised or learned of, and merges new facts about
+// its replica into openTerms.
 func (p *partition) recordTerm(t wire.TermInfo) {
 	if t.Term.Compare(p.promised.Term) > 0 {
 		p.promised = t
@@ -113,6 +113,7 @@ func (p *partition) recordTerm(t wire.TermInfo) {
 	if t.Term.Compare(p.active.Term) <= 0 {
 		return
 	}
+
 	if t.ReplicaKnown && p.node.leftGracefully[t.Replica] {
 		t.ReplicaLeft = true
 	}
@@ -154,6 +155,8 @@ func (p *partition) stepDown() {
 	p.maybeEndMove()
 }
 
+// setCopy makes c, which may be nil, this node's copy. The next trim of the partition visits all
+// its topics.
 func (p *partition) setCopy(c *copyLog) {
 	p.copy = c
 	p.nextExpiry = 0

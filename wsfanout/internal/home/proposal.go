@@ -23,7 +23,7 @@ import (
 type proposal struct {
 	asked     map[string]bool // processes that were sent PREPARE, and this node
 	responses map[string]*promiseResponse
-	terms     []wire.TermInfo // every term that a responder knows of, for isVerified (R5)
+	terms     []wire.TermInfo // every term that a responder knows of, for isVerified
 }
 
 // A promiseResponse is the part of a PROMISE that the proposal still needs.
@@ -35,14 +35,15 @@ type promiseResponse struct {
 	copy        *wire.Copy // kept only for the intended replica, to shorten its INSTALL
 }
 
-// maybePropose applies R1 to an idle node. If the highest known term has no eligible proposer other
-// than this node, the first node proposes and the others send it an OFFER. The first node also
-// starts a planned move if that term was offered to it.
+// maybePropose decides whether an idle node proposes a term (R1). If the highest known term has no
+// eligible proposer other than this node, the first node proposes and the others send it an OFFER.
+// The first node also starts a planned move if that term was offered to it.
 func (p *partition) maybePropose() {
 	n := p.node
 	if p.role != idle || !n.view.settled {
 		return
 	}
+
 	p.nextCheck = n.now + n.cfg.Retry
 	t := p.highestTerm()
 	gone := t.Term.IsZero() || t.Term.Node == n.cfg.ID || !n.isEligible(t.Term.Node)
@@ -59,13 +60,15 @@ func (p *partition) maybePropose() {
 	}
 }
 
-// propose begins a new term (R2). It does nothing and reports false if the view has not settled, if
-// there are fewer than Config.MinMembers members, or if this node must still wait alone.
+// propose begins a new term, whose number is above every known one (R2). It does nothing and
+// reports false if the view has not settled, if there are fewer than Config.MinMembers members, or
+// if this node must still wait alone.
 func (p *partition) propose() bool {
 	n := p.node
 	if !n.view.settled || len(n.members) < n.cfg.MinMembers || n.mustWaitAlone() {
 		return false
 	}
+
 	earlier := slices.Clone(p.openTerms)
 	p.leader = nil
 	p.releaseInstall()
@@ -73,6 +76,7 @@ func (p *partition) propose() bool {
 	p.term = Term{N: max(p.promised.Term.N, p.active.Term.N) + 1, Node: n.cfg.ID}
 	p.replica = p.second
 	p.recordTerm(wire.TermInfo{Term: p.term, Replica: p.replica, ReplicaKnown: true})
+
 	p.proposal = &proposal{asked: map[string]bool{n.cfg.ID: true}, responses: map[string]*promiseResponse{n.cfg.ID: {}}}
 	p.sendWant()
 	p.proposal.addTerms(earlier)
@@ -111,8 +115,9 @@ func (p *partition) collectPromises() {
 		slices.Sort(required)
 		required = slices.Compact(required)
 	}
+
 	complete := true
-	answered := 0
+	responded := 0
 	for _, id := range required {
 		if id != n.cfg.ID && n.isGone(id) {
 			continue
@@ -124,16 +129,19 @@ func (p *partition) collectPromises() {
 		if prop.responses[id] == nil {
 			complete = false
 		} else {
-			answered++
+			responded++
 		}
 	}
-	if !complete || answered < n.cfg.MinMembers || n.mustWaitAlone() {
+
+	if !complete || responded < n.cfg.MinMembers || n.mustWaitAlone() {
 		return
 	}
+	// The replica of a term never changes, so a different second node needs a new term.
 	if p.second != p.replica {
 		p.propose()
 		return
 	}
+
 	if p.admitInstall() {
 		p.install()
 	}
@@ -143,18 +151,19 @@ func (p *partition) collectPromises() {
 // node's view. The result is usually empty, and may contain duplicates.
 func (n *Node) foreignMembers(prop *proposal) []string {
 	var all []string
-	for id, a := range prop.responses {
-		if a.viewVersion != n.viewVersion {
-			a.viewVersion = n.viewVersion
-			a.foreign = nil
-			for _, x := range a.view {
+	for id, resp := range prop.responses {
+		// Each response caches its result until the view changes, because this runs after every response.
+		if resp.viewVersion != n.viewVersion {
+			resp.viewVersion = n.viewVersion
+			resp.foreign = nil
+			for _, x := range resp.view {
 				if !n.isMember(x) {
-					a.foreign = append(a.foreign, x)
+					resp.foreign = append(resp.foreign, x)
 				}
 			}
 		}
-		if len(a.foreign) > 0 && n.isMember(id) {
-			all = append(all, a.foreign...)
+		if len(resp.foreign) > 0 && n.isMember(id) {
+			all = append(all, resp.foreign...)
 		}
 	}
 	return all
@@ -167,6 +176,7 @@ func (p *partition) onPrepare(from string, m *wire.Prepare) {
 		p.send(from, &wire.Nack{Header: p.header(), Refused: m.Term, Promised: p.highestPromised()})
 		return
 	}
+
 	p.stepDown()
 	resp := &wire.Promise{
 		Header:  p.header(),
@@ -176,11 +186,13 @@ func (p *partition) onPrepare(from string, m *wire.Prepare) {
 		Replica: p.active.Replica,
 		View:    n.viewFor(from),
 	}
+
 	p.recordTerm(wire.TermInfo{Term: m.Term, Replica: m.Replica, ReplicaKnown: true})
 	if p.copy != nil {
 		resp.Copy = p.snapshot(from, nil)
-		p.copy.token = false
+		p.copy.token = false // It leaves with the response.
 	}
+
 	p.sendWant()
 	p.send(from, resp)
 }
@@ -208,32 +220,38 @@ func (p *partition) onPromise(from string, m *wire.Promise) {
 	if !current && !late {
 		return
 	}
+
 	if m.Copy != nil && p.copy.worseThan(m.Copy) {
 		p.replaceCopy(restore(m.Copy, p.copy, from, n.now))
 	}
+
 	if late {
 		if p.role == idle {
 			p.sendReturn()
 		}
 		return
 	}
-	a := &promiseResponse{view: m.View, hasCopy: m.Copy != nil}
+
+	resp := &promiseResponse{view: m.View, hasCopy: m.Copy != nil}
 	if from == p.replica {
-		a.copy = m.Copy
+		resp.copy = m.Copy
 	}
-	p.proposal.responses[from] = a
+	p.proposal.responses[from] = resp
 	p.proposal.addTerms(m.Open)
 	p.proposal.addTerms([]wire.TermInfo{{Term: m.Active, Replica: m.Replica, ReplicaKnown: true}})
 	p.collectPromises()
 }
 
+// onViewUpdate replaces the view of a process that has responded, which may change whom the
+// proposal waits for (R4).
 func (p *partition) onViewUpdate(from string, m *wire.ViewUpdate) {
 	if p.role != preparing || m.Term != p.term {
 		return
 	}
-	if a := p.proposal.responses[from]; a != nil {
-		a.view = m.View
-		a.viewVersion = 0
+
+	if resp := p.proposal.responses[from]; resp != nil {
+		resp.view = m.View
+		resp.viewVersion = 0 // foreignMembers must look at it again
 		p.collectPromises()
 	}
 }
@@ -254,6 +272,7 @@ func (p *partition) onOffer(m *wire.Offer) {
 	if m.Highest.Term.Compare(p.offered) > 0 {
 		p.offered = m.Highest.Term
 	}
+
 	if p.role != idle && p.term.Compare(m.Highest.Term) < 0 {
 		p.stepDown()
 	}
@@ -264,17 +283,21 @@ func (p *partition) onOffer(m *wire.Offer) {
 // lists the new members.
 func (p *partition) viewChanged(added []string) {
 	n := p.node
+	// An unfinished proposal may wait for the processes in this node's view, so its proposer needs the new one (R4).
 	if p.promised.Term.Compare(p.active.Term) > 0 && p.promised.Term.Node != n.cfg.ID {
 		p.send(p.promised.Term.Node, &wire.ViewUpdate{Header: p.header(), Term: p.promised.Term, View: n.viewFor(p.promised.Term.Node)})
 	}
+
+	// Publishes wait at their origin while the leader is not a member.
 	if slices.Contains(added, p.active.Term.Node) {
-		for i, b := range p.publishes.all()[:p.window.admitted] {
-			if !b.inFlight {
+		for i, pending := range p.publishes.all()[:p.window.admitted] {
+			if !pending.inFlight {
 				p.sendPublish(i)
 			}
 		}
 		p.sendWaiting()
 	}
+
 	switch p.role {
 	case idle:
 		p.maybePropose()
@@ -291,9 +314,9 @@ func (p *partition) viewChanged(added []string) {
 	}
 }
 
-// checkPlacement applies R1 to a node that is leading or installing. It proposes again if the
-// replica has left the view. A leader that is first moves its replica to the second node. With
-// offer set, a leader that is not first offers its term to the first.
+// checkPlacement decides whether a node that is leading or installing needs a new term (R1). It
+// proposes again if the replica has left the view. A leader that is first moves its replica to the
+// second node. With offer set, a leader that is not first offers its term to the first.
 func (p *partition) checkPlacement(offer bool) {
 	n := p.node
 	switch {

@@ -51,6 +51,7 @@ func hashAll(nodes []string) []uint64 {
 	return hashes
 }
 
+// fnv1a returns the 64-bit FNV-1a hash of s.
 func fnv1a(s string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := 0; i < len(s); i++ {

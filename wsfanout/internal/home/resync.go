@@ -19,12 +19,16 @@ func (n *Node) Resync(now time.Duration, peer string) {
 
 // resync ends a term whose replication may have a hole, and repeats the requests in flight.
 func (p *partition) resync(peer string) {
+	// As the peer's replica, this node may have missed records, so it refuses the rest of the term.
 	if p.copy != nil && p.copy.term.Node == peer {
 		p.interrupted = p.copy.term
 		if p.promised.Term == p.copy.term {
 			p.send(peer, &wire.Nack{Header: p.header(), Refused: p.copy.term, Promised: p.highestPromised()})
 		}
 	}
+
+	// A term of this node starts again if the peer takes part in it. Any other peer may only have
+	// missed an ACTIVE or an OFFER.
 	switch {
 	case p.role == preparing && p.proposal.asked[peer], p.role != idle && p.replica == peer:
 		p.stepDown()
@@ -33,9 +37,13 @@ func (p *partition) resync(peer string) {
 		p.send(peer, &wire.Active{Header: p.header(), Term: p.term, Replica: p.replica})
 		p.checkPlacement(true)
 	}
-	if p.active.Replica == peer { // Its acknowledgements may be among the lost frames (R30).
+
+	// The replica acknowledges publishes too (R30), so its responses may be among the lost frames.
+	if p.active.Replica == peer {
 		p.releaseAll()
 	}
+
+	// Repeat the subscriptions, publishes and RETURN that were sent to the peer as the leader.
 	if p.active.Term.Node == peer {
 		p.followLeader(p.active)
 		if p.role == idle {

@@ -131,11 +131,14 @@ func (l *topicLog) each(after, to uint64, fn func(r Record, arrived time.Duratio
 	if after >= to {
 		return
 	}
+
+	// Find the chunk of the first record, searching from the newest one.
 	i, offset := len(l.chunks), l.last()
 	for i > 0 && offset > after {
 		i--
 		offset -= uint64(l.chunks[i].count)
 	}
+
 	for ; i < len(l.chunks); i++ {
 		for b := l.chunks[i].data; len(b) > 0; {
 			size, arrived := recordInfo(b)
@@ -156,6 +159,7 @@ func (l *topicLog) after(offset, to uint64, now time.Duration) []*Record {
 	if offset >= to {
 		return nil
 	}
+
 	values, records := make([]Record, 0, to-offset), make([]*Record, 0, to-offset)
 	l.each(offset, to, func(r Record, arrived time.Duration) {
 		r.Age = max(0, now-arrived)
@@ -172,6 +176,7 @@ func (l *topicLog) window(offset uint64, w wire.Window, now time.Duration) []*Re
 	if w.Before != 0 {
 		end = min(end, w.Before-1)
 	}
+
 	for n := uint64(w.Limit) + 1; ; n *= 2 {
 		after := offset
 		to := end
@@ -180,6 +185,7 @@ func (l *topicLog) window(offset uint64, w wire.Window, now time.Duration) []*Re
 		} else if w.Limit > 0 && end > offset+n {
 			to = offset + n
 		}
+
 		records := l.after(after, to, now)
 		if first, last := w.Select(records); last-first < len(records) || (after == offset && to == end) {
 			return records[first:last]
@@ -193,6 +199,7 @@ func (l *topicLog) before(end uint64, size int) uint64 {
 	if size <= 0 {
 		return end
 	}
+
 	offset := l.last()
 	for _, c := range slices.Backward(l.chunks) {
 		offset -= uint64(c.count)
@@ -204,6 +211,8 @@ func (l *topicLog) before(end uint64, size int) uint64 {
 			size -= c.bytes()
 			continue
 		}
+
+		// The offset is in this chunk. Drop its oldest records for as long as the rest is enough.
 		for {
 			n, _ := recordInfo(c.data)
 			c.data = c.data[n:]
@@ -234,6 +243,7 @@ func (c chunk) prefix(n uint64) chunk {
 
 // append stores a copy of the record that follows the last one, and returns the stored bytes.
 func (l *topicLog) append(r *Record, arrived time.Duration, u *usage) []byte {
+	// A record of a new epoch ends the previous one. Only ends below the ring may be forgotten.
 	if e := l.epochs; r.Epoch != e.last {
 		ends := e.ends
 		for len(ends) >= maxMarks && ends[0].Offset < l.first {
@@ -242,6 +252,8 @@ func (l *topicLog) append(r *Record, arrived time.Duration, u *usage) []byte {
 		ends = slices.Concat(ends, []Position{l.lastPos()})
 		l.setEpochs(&epochs{start: e.start, floor: e.floor, last: r.Epoch, ends: ends}, u)
 	}
+
+	// A new chunk has room for about a quarter of the ring, so a small topic stays small.
 	size := recordHeader + len(r.ID) + len(r.Data)
 	if k := len(l.chunks); k == 0 || cap(l.chunks[k-1].data)-len(l.chunks[k-1].data) < size {
 		data := slices.Grow([]byte(nil), size*max(1, min(maxChunkSize, int(l.bytes)/4)/size))
@@ -249,11 +261,13 @@ func (l *topicLog) append(r *Record, arrived time.Duration, u *usage) []byte {
 		l.chunks = append(l.chunks, chunk{data: data, size: uint32(cap(data))})
 		u[forRecords] += cap(l.chunks) * chunkStructSize
 	}
+
 	c := &l.chunks[len(l.chunks)-1]
 	b := binary.LittleEndian.AppendUint32(c.data, uint32(size))
 	b = append(binary.LittleEndian.AppendUint64(b, uint64(arrived)), byte(r.Kind))
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(r.ID)))
 	c.data = append(append(b, r.ID...), r.Data...)
+
 	c.count++
 	l.count++
 	l.bytes += uint32(sizeOf(r))
@@ -292,6 +306,7 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 			empty++
 			continue
 		}
+
 		n, arrived := recordInfo(c.data)
 		if int(l.bytes) <= size && arrived >= before {
 			break
@@ -304,11 +319,12 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 			empty++
 		}
 	}
+
 	if empty == 0 {
 		return
 	}
 	u[forRecords] -= l.allocated()
-	if rest := l.chunks[empty:]; len(rest) <= cap(l.chunks)/4 {
+	if rest := l.chunks[empty:]; len(rest) <= cap(l.chunks)/4 { // Release the unused capacity.
 		l.chunks = append([]chunk(nil), rest...)
 	} else {
 		l.chunks = slices.Delete(l.chunks, 0, empty)
@@ -333,8 +349,10 @@ func (l *topicLog) prepend(base Position, records []*Record, now time.Duration, 
 	if base.Epoch != l.epochs.last || len(l.epochs.ends) > 0 {
 		older.epochs = &epochs{last: base.Epoch}
 	}
+
 	oldest := l.oldest()
 	for _, r := range records {
+		// Trimming goes by the arrival of the first record, so these must not seem newer than the ring's.
 		older.append(r, min(now-r.Age, oldest), new(usage))
 	}
 	if l.count == 0 && older.count > 0 {
@@ -345,6 +363,7 @@ func (l *topicLog) prepend(base Position, records []*Record, now time.Duration, 
 
 // adopt extends the ring downwards with the records of another one that holds its base.
 func (l *topicLog) adopt(o *topicLog, u *usage) {
+	// Take over the ends of the epochs below the ring.
 	ends := slices.Clone(l.epochs.ends)
 	for _, end := range o.epochs.ends {
 		if end.Offset < l.first && !slices.ContainsFunc(ends, func(p Position) bool { return p.Offset == end.Offset }) {
@@ -356,6 +375,9 @@ func (l *topicLog) adopt(o *topicLog, u *usage) {
 		e.ends = ends
 		l.setEpochs(&e, u)
 	}
+
+	// Count the chunks of o that have records below the ring. The last may overlap it, and is cut
+	// below.
 	n := 0
 	for left := l.first - o.first; left > 0; n++ {
 		left -= min(left, uint64(o.chunks[n].count))
@@ -363,6 +385,7 @@ func (l *topicLog) adopt(o *topicLog, u *usage) {
 	if n == 0 {
 		return
 	}
+
 	u[forRecords] -= l.allocated()
 	l.chunks = slices.Concat(o.chunks[:n], l.chunks)
 	left := l.first - o.first

@@ -48,6 +48,7 @@ func (p *partition) chooseRoute() {
 	leader := p.active.Term.Node
 	replica := p.active.Replica
 	nodes := [2]string{min(leader, replica), max(leader, replica)}
+
 	for i := range p.node.partitions {
 		if r := p.node.partitions[i].window.route; r != nil && r.nodes == nodes {
 			p.window.route = r
@@ -77,6 +78,7 @@ type abandonedPublish struct {
 	expires   time.Duration // in case its response is lost
 }
 
+// weight returns what the publish counts in the send window.
 func (pending *pendingPublish) weight() int { return len(pending.Data) + publishOverhead }
 
 // sendWaiting sends the publishes that wait, in order, as far as the window has room.
@@ -90,6 +92,8 @@ func (p *partition) sendWaiting() {
 	}
 }
 
+// hasRoom reports whether the send window admits a publish now. The constants above describe its
+// three stages.
 func (p *partition) hasRoom(pending *pendingPublish) bool {
 	switch load := p.load(); {
 	case load < sendWindow:
@@ -100,6 +104,7 @@ func (p *partition) hasRoom(pending *pendingPublish) bool {
 	return p.window.weight == 0 && pending.weight() <= smallPublish
 }
 
+// addWeight changes the weight in flight of the partition, of its route and of the node.
 func (p *partition) addWeight(weight int) {
 	p.window.weight += weight
 	p.window.route.weight.Add(int64(weight))
@@ -149,6 +154,7 @@ func (p *partition) releaseAcknowledged(m *wire.PubAck) {
 	}
 }
 
+// releaseExpired releases the abandoned publishes whose response is presumed lost.
 func (p *partition) releaseExpired() {
 	for q := &p.window.abandoned; q.len() > 0 && q.all()[0].expires <= p.node.now; {
 		p.release(0)
@@ -162,6 +168,7 @@ func (p *partition) releaseAll() {
 	}
 }
 
+// release takes the i-th abandoned publish out of the window.
 func (p *partition) release(i int) {
 	p.addWeight(-p.window.abandoned.all()[i].weight)
 	p.window.abandoned.remove(i)

@@ -22,6 +22,7 @@ type session struct {
 	entries  fifo[sessionEntry]
 }
 
+// A sessionEntry is a generated ID and the position of its record. The ID is id[:size].
 type sessionEntry struct {
 	seq   uint64
 	topic string
@@ -54,6 +55,7 @@ func (s *session) find(m *wire.Pub) (Position, bool) {
 	if s == nil || m.Seq > s.newest {
 		return Position{}, false
 	}
+
 	entries := s.entries.all()
 	for i := range entries {
 		if e := &entries[i]; e.seq == m.Seq || (m.Seq == 0 && string(e.id[:e.size]) == m.ID && e.topic == m.Topic) {
@@ -74,6 +76,7 @@ func (s *session) add(seq, oldest uint64, topic, id string, at Position) {
 	for s.entries.len() > 0 && s.entries.all()[0].seq < s.oldest {
 		s.entries.remove(0)
 	}
+
 	e := sessionEntry{seq: seq, topic: topic, at: at}
 	e.size = uint8(copy(e.id[:], id))
 	s.entries.push(e)
@@ -87,6 +90,7 @@ func (c *copyLog) rememberID(l *topicLog, m *wire.Rep, now time.Duration) {
 		c.ids.add(windowKey(l.name, r.Kind, r.ID), r.Position, now)
 		return
 	}
+
 	s := c.session(m.Origin)
 	if s == nil {
 		s = &session{origin: m.Origin}

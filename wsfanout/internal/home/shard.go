@@ -17,8 +17,8 @@ type Shard struct {
 	loopback []Message // messages from this node to itself
 	pool     wire.Pool
 
-	edges    map[string]*edge
-	requests uint64
+	edges    map[string]*edge             // by topic
+	requests uint64                       // the number of the latest SUB
 	byID     map[windowID]*pendingPublish // pending publishes whose ID the caller has chosen
 	free     []*pendingPublish
 	grown    int // bytes stored since the budget was last enforced
@@ -88,9 +88,12 @@ func (s *Shard) runLoopback() bool {
 	if len(s.loopback) == 0 {
 		return false
 	}
+
+	// Handling a message may append further ones.
 	for i := 0; i < len(s.loopback); i++ {
 		s.node.handle(s.node.cfg.ID, s.loopback[i])
 	}
+
 	clear(s.loopback)
 	s.loopback = s.loopback[:0]
 	return true
@@ -105,9 +108,10 @@ func (s *Shard) send(to string, bulk bool, m Message) {
 	if to == "" {
 		return
 	}
+
 	f := s.frame(to, bulk)
 	if a, ok := m.(*wire.RepAck); ok && len(f.Messages) > 0 {
-		// Acknowledgements are cumulative.
+		// Acknowledgements are cumulative, so a REPACK can replace the one before it.
 		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term &&
 			b.Acked == a.Acked {
 			b.Offset = a.Offset
@@ -118,6 +122,7 @@ func (s *Shard) send(to string, bulk bool, m Message) {
 	f.Messages = append(f.Messages, m)
 }
 
+// frame returns the output's frame for a peer and lane, and adds one if there is none.
 func (s *Shard) frame(to string, bulk bool) *Frame {
 	frames := s.out.Frames
 	for i := range frames {
@@ -125,6 +130,9 @@ func (s *Shard) frame(to string, bulk bool) *Frame {
 			return f
 		}
 	}
+
+	// Extend the slice without overwriting its next element, whose Messages Reset has kept for
+	// reuse.
 	if len(frames) == cap(frames) {
 		frames = append(frames, Frame{})[:len(frames)]
 	}

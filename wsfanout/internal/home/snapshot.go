@@ -33,6 +33,7 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 		hot = 8 * hot
 		left = math.MaxInt
 	}
+
 	w := &wire.Copy{
 		Term:         c.term,
 		Length:       c.length,
@@ -48,10 +49,12 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 	for _, s := range c.sessions {
 		w.Sessions = append(w.Sessions, s.snapshot(now))
 	}
+
 	total := 0
 	for _, l := range c.topics.all {
 		total += int(l.bytes)
 	}
+
 	var (
 		topics  wire.TopicWriter
 		t       wire.Topic
@@ -59,16 +62,21 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 	)
 	topics.Grow(len(c.topics.all)*topicSnapshotSize + min(hot, total))
 	for _, l := range c.topics.all {
+		// The records after the offset from are sent. With tail set, the peer has those up to it.
 		from := l.first
 		tail := false
 		if p, ok := known[l.name]; ok && !l.neverWritten() && l.holds(p) {
 			from = p.Offset
 			tail = true
 		}
+
+		// If not all records fit, each topic gets a share in proportion to its size. Uncommitted
+		// records are sent in any case.
 		if total > hot {
 			newest := max(from, min(l.committed(), l.before(l.last(), min(left, int(l.bytes)/(total/hot+1)))))
 			from, tail = newest, tail && newest == from
 		}
+
 		t = wire.Topic{
 			Name:       l.name,
 			Start:      l.startPos(),
@@ -82,6 +90,7 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 			Keep:       l.keep,
 			Idle:       now - l.lastUsed,
 		}
+
 		records.Reset()
 		l.each(from, l.last(), func(r Record, arrived time.Duration) {
 			r.Age = now - arrived
@@ -91,6 +100,7 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 		})
 		topics.Append(&t)
 	}
+
 	w.Topics = topics.List()
 	return w
 }
@@ -129,19 +139,21 @@ func restore(w *wire.Copy, mine *copyLog, from string, now time.Duration) *copyL
 	for _, s := range w.Sessions {
 		c.sessions = append(c.sessions, restoreSession(s, now))
 	}
+
 	c.topics.reserve(w.Topics.Len())
 	for t := range w.Topics.All() {
 		l := c.restoreTopic(t, now)
-		var o *topicLog
+		var old *topicLog
 		if mine != nil {
-			o = mine.topics.get(t.Name)
+			old = mine.topics.get(t.Name)
 		}
+
 		switch {
-		case o != nil && !o.neverWritten() && o.startPos() == t.Start && o.holds(t.Base):
-			l.adopt(o, &c.used)
-			for i, h := range mine.backfill.sources {
-				if o.sources&(1<<i) != 0 {
-					c.addSource(l, h.id, now)
+		case old != nil && !old.neverWritten() && old.startPos() == t.Start && old.holds(t.Base):
+			l.adopt(old, &c.used)
+			for i, source := range mine.backfill.sources {
+				if old.sources&(1<<i) != 0 {
+					c.addSource(l, source.id, now)
 				}
 			}
 		case t.Older || t.Tail:
@@ -151,6 +163,7 @@ func restore(w *wire.Copy, mine *copyLog, from string, now time.Duration) *copyL
 	return c
 }
 
+// restoreTopic adds a topic of a snapshot to c, with the records that the snapshot has.
 func (c *copyLog) restoreTopic(t *wire.Topic, now time.Duration) *topicLog {
 	e := epochs{start: t.Start.Epoch, floor: t.FloorEpoch, last: t.Base.Epoch}
 	for _, m := range t.Marks {
@@ -158,6 +171,7 @@ func (c *copyLog) restoreTopic(t *wire.Topic, now time.Duration) *topicLog {
 			e.ends = append(e.ends, m)
 		}
 	}
+
 	l := c.add(t.Name, e, t.Start.Offset, now-t.Idle)
 	l.first = t.Base.Offset
 	for _, r := range t.Records {

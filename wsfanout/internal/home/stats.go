@@ -15,6 +15,7 @@ func (n *Node) Settled() bool {
 	return true
 }
 
+// settled is Node.Settled for one partition.
 func (p *partition) settled() bool {
 	n := p.node
 	a := p.active
@@ -35,6 +36,7 @@ func (n *Node) Stats() Stats {
 	u := n.usage()
 	s.RingBytes, s.TopicBytes, s.IDBytes = u[forRecords], u[forTopics], u[forIDs]
 	s.Publishing = n.countPublishes()
+
 	for i := range n.partitions {
 		p := &n.partitions[i]
 		switch p.role {
@@ -52,6 +54,7 @@ func (n *Node) Stats() Stats {
 		if a := p.active; a.Term.IsZero() || !n.isMember(a.Term.Node) {
 			s.Leaderless++
 		}
+
 		if p.copy == nil {
 			continue
 		}
@@ -61,12 +64,14 @@ func (n *Node) Stats() Stats {
 			s.Replicated++
 		}
 	}
+
 	for i := range n.shards {
 		n.shards[i].addTo(&s)
 	}
 	return s
 }
 
+// countPublishes returns the number of this node's pending publishes.
 func (n *Node) countPublishes() (count int) {
 	for i := range n.partitions {
 		count += n.partitions[i].publishes.len()
@@ -74,6 +79,7 @@ func (n *Node) countPublishes() (count int) {
 	return count
 }
 
+// addTo adds the shard's counters to s.
 func (sh *Shard) addTo(s *Stats) {
 	s.Subscribed += len(sh.edges)
 	s.Requests += sh.requests
@@ -84,6 +90,7 @@ func (sh *Shard) addTo(s *Stats) {
 	s.Gaps += sh.stats.Gaps
 	s.Repairs += sh.stats.Repairs
 	s.EvictedIDs += sh.stats.EvictedIDs
+
 	for _, e := range sh.edges {
 		s.Clients += len(e.clients)
 		s.Waiting += len(e.waiting)

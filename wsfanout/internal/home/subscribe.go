@@ -22,24 +22,25 @@ import (
 // An edgeSet holds the edges that are subscribed to one topic, sorted by node.
 type edgeSet struct{ nodes []registration }
 
+// A registration is the edge on a node, and the number of the SUB that registered it.
 type registration struct {
 	node    string
 	request uint64
 }
 
 // set registers an edge. An older request never replaces a newer one (R17).
-func (i *edgeSet) set(node string, request uint64) {
-	k, ok := slices.BinarySearchFunc(i.nodes, node, func(r registration, s string) int { return strings.Compare(r.node, s) })
+func (s *edgeSet) set(node string, request uint64) {
+	k, ok := slices.BinarySearchFunc(s.nodes, node, func(r registration, s string) int { return strings.Compare(r.node, s) })
 	if !ok {
-		i.nodes = slices.Insert(i.nodes, k, registration{node, request})
-	} else if request > i.nodes[k].request {
-		i.nodes[k].request = request
+		s.nodes = slices.Insert(s.nodes, k, registration{node, request})
+	} else if request > s.nodes[k].request {
+		s.nodes[k].request = request
 	}
 }
 
 // drop ends a registration, unless a newer request has made it.
-func (i *edgeSet) drop(node string, request uint64) {
-	i.nodes = slices.DeleteFunc(i.nodes, func(r registration) bool { return r.node == node && r.request <= request })
+func (s *edgeSet) drop(node string, request uint64) {
+	s.nodes = slices.DeleteFunc(s.nodes, func(r registration) bool { return r.node == node && r.request <= request })
 }
 
 // An unconfirmedSub is a subscription that waits until the replica has confirmed that this node
@@ -58,6 +59,7 @@ func (p *partition) onSub(from string, m *wire.Sub) {
 		}
 		return
 	}
+
 	if !p.respondOrHold(from, m, false) {
 		p.leader.lastConfirm++
 		p.leader.unconfirmed = append(p.leader.unconfirmed, unconfirmedSub{from, m, p.leader.lastConfirm})
@@ -80,19 +82,23 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	if !confirmed && (p.leader.needsConfirm || c.unsure(l)) {
 		return false
 	}
+
 	resp := &wire.SubOK{Header: p.header(), Term: m.Term, Request: m.Request, Topic: m.Topic, ReplayOnly: m.ReplayOnly}
 	resp.Current = c.epoch()
 	if l != nil {
 		p.trimBeforeRead(l, &c.used)
 	}
+
 	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed)
 	empty := m.Cursor.IsZero()
+	// The response would report a gap, which only a leader that is still current may do.
 	if v != present && !empty && !confirmed {
 		return false
 	}
 	if v == trimmed && !waited && p.holdSub(from, m) {
 		return true
 	}
+
 	l = c.topic(m.Topic, p.shard.now)
 	l.lastUsed = p.shard.now
 	switch {
@@ -108,9 +114,10 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 		}
 		p.shard.stats.Gaps++
 	}
+
 	switch {
 	case resp.Start.IsZero():
-	case m.ReplayOnly: // R28
+	case m.ReplayOnly: // The request may limit the records to a window (R28).
 		resp.Records = l.window(resp.Start.Offset, m.Window, p.shard.now)
 		if len(resp.Records) > 0 && resp.Records[0].Offset-1 > resp.Start.Offset {
 			resp.Start = l.at(resp.Records[0].Offset - 1)
@@ -118,13 +125,14 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	default:
 		resp.Records = l.after(resp.Start.Offset, l.committed(), p.shard.now)
 	}
+
 	if !m.ReplayOnly {
-		i := p.leader.edges[m.Topic]
-		if i == nil {
-			i = &edgeSet{}
-			p.leader.edges[m.Topic] = i
+		edges := p.leader.edges[m.Topic]
+		if edges == nil {
+			edges = &edgeSet{}
+			p.leader.edges[m.Topic] = edges
 		}
-		i.set(from, m.Request)
+		edges.set(from, m.Request)
 	}
 	p.send(from, resp)
 	return true
@@ -146,13 +154,14 @@ func (c *copyLog) gapStart(l *topicLog, cur *Cursor) Position {
 	return c.position(l, l.first)
 }
 
+// onUnsub ends the registration of an edge.
 func (p *partition) onUnsub(from string, m *wire.Unsub) {
 	if p.role != leading || m.Term != p.term {
 		return
 	}
-	if i := p.leader.edges[m.Topic]; i != nil {
-		i.drop(from, m.Request)
-		if len(i.nodes) == 0 {
+	if edges := p.leader.edges[m.Topic]; edges != nil {
+		edges.drop(from, m.Request)
+		if len(edges.nodes) == 0 {
 			delete(p.leader.edges, m.Topic)
 		}
 	}
@@ -172,15 +181,16 @@ func (p *partition) onConfirmed(from string, m *wire.Confirmed) {
 	if p.role != leading || m.Term != p.term || from != p.replica {
 		return
 	}
+
 	p.leader.needsConfirm = false
-	qs := p.leader.unconfirmed
+	subs := p.leader.unconfirmed
 	k := 0
-	for k < len(qs) && qs[k].confirm <= m.Number {
+	for k < len(subs) && subs[k].confirm <= m.Number {
 		k++
 	}
-	p.leader.unconfirmed = qs[k:]
-	for _, q := range qs[:k] {
-		p.respondOrHold(q.from, q.sub, true)
+	p.leader.unconfirmed = subs[k:]
+	for _, s := range subs[:k] {
+		p.respondOrHold(s.from, s.sub, true)
 	}
 }
 
@@ -201,12 +211,14 @@ func (p *partition) onDigest(from string, m *wire.Digest) {
 	if p.role != leading || m.Term != p.term {
 		return
 	}
+
 	var sum uint64
-	for topic, i := range p.leader.edges {
-		if slices.ContainsFunc(i.nodes, func(r registration) bool { return r.node == from }) {
+	for topic, edges := range p.leader.edges {
+		if slices.ContainsFunc(edges.nodes, func(r registration) bool { return r.node == from }) {
 			sum += mix(fnv1a(topic))
 		}
 	}
+
 	if sum != m.Hash && !p.node.slowPeers[from] {
 		p.send(from, &wire.Resub{Header: p.header(), Term: p.term})
 	}

@@ -32,6 +32,9 @@ func (p *partition) install() {
 	}
 	c := p.copy
 	c.descend()
+
+	// Without the token, another node may still write the epoch. An unverified log may end too
+	// early, so every topic also reports a possible loss.
 	verified := p.isVerified()
 	if !c.token || !verified {
 		c.beginEpoch(p.term, verified)
@@ -42,11 +45,14 @@ func (p *partition) install() {
 			}
 		}
 	}
+
+	// Report the orphans that this log lacks, unless a gap record covers them already.
 	for _, t := range c.missing(p.orphans) {
 		if _, ok := c.ids.fork(t.Topic, t.At); !ok {
 			p.appendRecord(p.newGap(t.Topic, forkID(t.At), ReasonFork))
 		}
 	}
+
 	// Any responder with a copy may have the older records that this copy lacks (R22).
 	for _, id := range slices.Sorted(maps.Keys(p.proposal.responses)) {
 		if !c.incomplete() || !p.proposal.responses[id].hasCopy {
@@ -58,6 +64,7 @@ func (p *partition) install() {
 			}
 		}
 	}
+
 	c.term = p.term
 	c.length = 0
 	p.role = installing
@@ -65,12 +72,13 @@ func (p *partition) install() {
 		p.activate()
 		return
 	}
+
 	var known map[string]Position
-	if a := p.proposal.responses[p.replica]; a != nil {
-		known = lastPositions(a.copy)
+	if resp := p.proposal.responses[p.replica]; resp != nil {
+		known = lastPositions(resp.copy)
 	}
 	copied := p.snapshot(p.replica, known)
-	copied.Token = false
+	copied.Token = false // The token stays with the leader.
 	p.send(p.replica, &wire.Install{Header: p.header(), Term: p.term, Copy: copied})
 }
 
@@ -83,6 +91,7 @@ func (p *partition) isVerified() bool {
 		if t.Term == p.term || t.Term.Compare(p.copy.term) <= 0 || p.proposal.responses[t.Term.Node] != nil {
 			continue
 		}
+
 		if t.ReplicaKnown && t.Replica != "" {
 			if p.proposal.responses[t.Replica] != nil || t.ReplicaLeft || n.leftGracefully[t.Replica] {
 				continue
@@ -102,12 +111,14 @@ func (p *partition) onInstall(from string, m *wire.Install) {
 	}
 	p.stepDown()
 	p.recordTerm(wire.TermInfo{Term: m.Term, Replica: n.cfg.ID, ReplicaKnown: true})
+
 	c := restore(m.Copy, p.copy, from, n.now)
 	c.term = m.Term
 	c.length = 0
 	c.token = false
 	p.replaceCopy(c)
 	c.commitAll()
+
 	p.send(from, &wire.Installed{Header: p.header(), Term: m.Term, Complete: !c.incomplete()})
 }
 
@@ -116,6 +127,7 @@ func (p *partition) onInstalled(from string, m *wire.Installed) {
 	if m.Term != p.term || from != p.replica {
 		return
 	}
+
 	if p.role == installing {
 		p.activate()
 	}
@@ -129,6 +141,7 @@ func (p *partition) onInstalled(from string, m *wire.Installed) {
 func (p *partition) activate() {
 	n := p.node
 	responders := slices.Sorted(maps.Keys(p.proposal.responses))
+
 	p.role = leading
 	p.proposal = nil
 	p.leader = newLeaderState()
@@ -142,8 +155,9 @@ func (p *partition) activate() {
 			p.send(id, &wire.Active{Header: p.header(), Term: p.term, Replica: p.replica})
 		}
 	}
+
 	p.followLeader(wire.TermInfo{Term: p.term, Replica: p.replica, ReplicaKnown: true})
-	p.checkPlacement(true)
+	p.checkPlacement(true) // The view may have changed meanwhile. This may begin another term.
 	if p.role == leading {
 		p.backfill()
 		p.maybeEndMove()
@@ -189,19 +203,23 @@ func (p *partition) sendReturn() {
 	if p.active.Term.IsZero() || p.active.Term.Node == n.cfg.ID {
 		return
 	}
+
 	outside := p.active.Replica != n.cfg.ID
 	if !(outside && p.copy != nil) && len(p.orphans) == 0 {
 		return
 	}
+
 	r := &pendingReturn{term: p.active.Term, tips: slices.Clone(p.orphans), copy: p.copy}
 	m := &wire.Return{Header: p.header(), Term: p.active.Term, Tips: r.tips}
 	if outside && p.copy != nil {
+		// The leader tells the three kinds of ends apart by their order; see onReturn.
 		m.Tips = withTips(m.Tips, p.copy.unsureTips())
 		m.Unsure, m.Delegated = len(m.Tips)-len(r.tips), p.copy.delegated
 		m.Tips = withTips(m.Tips, p.copy.tips())
 		m.Own, m.CopyTerm = len(m.Tips)-len(r.tips)-m.Unsure, p.copy.term
 		m.Length = p.copy.length
 	}
+
 	p.pendingReturn = r
 	p.send(p.active.Term.Node, m)
 }
@@ -213,9 +231,11 @@ func (p *partition) onReturnOK(m *wire.ReturnOK) {
 	if r == nil || r.term != m.Term || m.Term != p.active.Term {
 		return
 	}
+
 	p.pendingReturn = nil
 	sent := tipSet(r.tips)
 	p.orphans = slices.DeleteFunc(p.orphans, func(t wire.Tip) bool { return sent[t] })
+
 	outside := p.active.Replica != p.node.cfg.ID
 	if outside && p.role == idle && p.copy == r.copy && p.promised.Term.Compare(p.active.Term) <= 0 {
 		p.setCopy(nil)

@@ -15,12 +15,14 @@ func (n *Node) tick() {
 		n.expireContacts()
 	}
 	n.checkFormats()
+
 	checkAll := n.endWaitAlone()
 	for i := range n.partitions {
 		p := &n.partitions[i]
 		if checkAll {
 			p.nextCheck = n.now
 		}
+
 		switch p.role {
 		case idle:
 			if p.nextCheck <= n.now {
@@ -34,10 +36,12 @@ func (n *Node) tick() {
 				p.checkPlacement(false)
 			}
 		}
+
 		if p.fetch != nil || p.copy.backfillPending() {
 			p.backfill()
 			p.serveHeldSubs()
 		}
+
 		p.expirePublishes()
 		p.repeatDirect()
 		p.releaseExpired()
@@ -46,6 +50,7 @@ func (n *Node) tick() {
 			p.dropIdleEdges()
 		}
 	}
+
 	if n.now >= n.nextAnnounce {
 		n.nextAnnounce = n.now + n.cfg.Announce
 		for i := range n.partitions {
@@ -60,6 +65,7 @@ func (n *Node) tick() {
 func (n *Node) Announce(now time.Duration) {
 	n.nextAnnounce = 0
 	n.Tick(now)
+	// Tick takes over again only if the caller is late.
 	n.nextAnnounce += n.cfg.Retry
 }
 

@@ -8,7 +8,7 @@ import (
 
 // A contact is a process that counts as a member because of a protocol message, although the
 // membership does not list it (R3). It expires after contactTTL if the membership reports it gone,
-// and after unknownContactTTL if the membership has not heard of it.
+// and after unknownContactTTL if the membership does not know it.
 const (
 	contactTTL        = time.Second
 	unknownContactTTL = 5 * time.Second
@@ -26,9 +26,9 @@ type view struct {
 	introducedBy map[string]string
 
 	members           []string        // alive and contacts, sorted
-	viewVersion       uint64          // incremented when members, eligible or replicaCandidates changes
+	viewVersion       uint64          // counts the changes of members, eligible and replicaCandidates
 	eligible          []string        // members that are not draining or joining, or all if there are none
-	replicaCandidates []string        // eligible members that this node may choose as its replica (R25)
+	replicaCandidates []string        // eligible members, in other zones if possible (R25)
 	everSeen          map[string]bool // other processes that have been members
 
 	aloneSince  time.Duration // when this node last became the only member
@@ -82,22 +82,27 @@ func (n *Node) endWaitAlone() bool {
 	return true
 }
 
+// setView adopts the membership's view. The first settled view lets the partitions propose.
 func (n *Node) setView(v View) {
 	if v.Fate != nil {
 		n.fateOf = v.Fate
 	}
 	n.zoneOf = v.Zone
+
 	settles := v.Settled && !n.settled
 	if settles {
 		n.settled = true
 		n.aloneSince = n.now
 	}
+
 	alive := slices.Clone(v.Alive)
 	if !slices.Contains(alive, n.cfg.ID) {
 		alive = append(alive, n.cfg.ID)
 	}
 	slices.Sort(alive)
 	alive = slices.Compact(alive)
+
+	// After a pause of this process, members that were evicted by a timeout stay for a while (R23).
 	if n.now < n.pausedUntil {
 		for _, id := range n.alive {
 			if !slices.Contains(alive, id) && n.fateOf(id) == Failed {
@@ -105,6 +110,7 @@ func (n *Node) setView(v View) {
 			}
 		}
 	}
+
 	n.alive = alive
 	n.updateMembers()
 	if settles {
@@ -120,6 +126,7 @@ func (n *Node) noteContact(id, by string) {
 	if id == n.cfg.ID || n.isGone(id) {
 		return
 	}
+
 	_, ok := n.contacts[id]
 	switch {
 	case !ok && slices.Contains(n.alive, id):
@@ -129,11 +136,15 @@ func (n *Node) noteContact(id, by string) {
 	case !ok:
 		n.introducedBy[id] = by
 	}
+
 	n.contacts[id] = n.now + contactTTL
 	if n.fateOf(id) == Unknown {
 		n.contacts[id] = n.now + unknownContactTTL
 	}
-	if !ok { // A contact sends a message for each partition, and updateMembers visits them all.
+
+	// A contact sends a message for each partition, and updateMembers visits all partitions. It
+	// therefore runs only for a new contact.
+	if !ok {
 		n.updateMembers()
 	}
 }
@@ -167,6 +178,7 @@ func (n *Node) expireContacts() {
 			delete(n.introducedBy, id)
 			continue
 		}
+
 		switch n.fateOf(id) {
 		case Alive, Suspect, Draining, Joining:
 			n.contacts[id] = n.now + contactTTL
@@ -175,12 +187,14 @@ func (n *Node) expireContacts() {
 				n.contacts[id] = min(n.contacts[id], n.now+contactTTL)
 			}
 		}
+
 		if n.now >= n.contacts[id] {
 			delete(n.contacts, id)
 			delete(n.introducedBy, id)
 			changed = true
 		}
 	}
+
 	if changed {
 		n.updateMembers()
 	}
@@ -195,6 +209,7 @@ func (n *Node) updateMembers() {
 	}
 	slices.Sort(members)
 	members = slices.Compact(members)
+
 	var eligible []string
 	for _, id := range members {
 		f := n.fateOf(id)
@@ -205,6 +220,7 @@ func (n *Node) updateMembers() {
 	if len(eligible) == 0 {
 		eligible = members
 	}
+
 	var added []string
 	for _, id := range members {
 		if id != n.cfg.ID && !n.isMember(id) {
@@ -214,6 +230,7 @@ func (n *Node) updateMembers() {
 			n.everSeen[id] = true
 		}
 	}
+
 	replicas := n.otherZones(eligible)
 	same := slices.Equal(members, n.members) && slices.Equal(eligible, n.eligible) &&
 		slices.Equal(replicas, n.replicaCandidates)
@@ -227,6 +244,7 @@ func (n *Node) updateMembers() {
 		n.viewVersion++
 	}
 	n.pruneEverSeen()
+
 	if same {
 		// A fate may have changed, and a proposal need not wait for a process that has ended.
 		for i := range n.partitions {
@@ -236,6 +254,7 @@ func (n *Node) updateMembers() {
 		}
 		return
 	}
+
 	hashes := hashAll(eligible)
 	replicaHashes := hashAll(replicas)
 	for i := range n.partitions {
@@ -246,17 +265,19 @@ func (n *Node) updateMembers() {
 			p.first, p.second = rankBy(n.testOrder, eligible, n.cfg.ID)
 		}
 	}
+
 	for i := range n.partitions {
 		n.partitions[i].viewChanged(added)
 	}
 }
 
 // otherZones returns the members known to be in another zone than this node, or all of them if
-// there is none. Only the leader of a partition chooses its replica, so nodes need not agree.
+// there is none (R25). Only the leader of a partition chooses its replica, so nodes need not agree.
 func (n *Node) otherZones(members []string) []string {
 	if n.zoneOf == nil || n.zoneOf(n.cfg.ID) == "" {
 		return members
 	}
+
 	own := n.zoneOf(n.cfg.ID)
 	others := slices.DeleteFunc(slices.Clone(members), func(id string) bool {
 		zone := n.zoneOf(id)

@@ -16,6 +16,7 @@ const (
 	beaconInterval = 10 * interval
 )
 
+// sendBeacons sends beacons until ctx ends, if this hub has no links.
 func (e *env) sendBeacons(ctx context.Context) {
 	for e.Unlinked && ctx.Err() == nil {
 		e.send(beaconTopic, struct{}{})
@@ -23,7 +24,7 @@ func (e *env) sendBeacons(ctx context.Context) {
 	}
 }
 
-// A Detector tells a hub without a Bus that its broker has hubs which it cannot reach.
+// A Detector lets a hub without a Bus learn that its broker has hubs which it cannot reach.
 type Detector struct {
 	last atomic.Pointer[time.Time] // when the latest beacon arrived
 }
@@ -37,6 +38,7 @@ func (d *Detector) Run(ctx context.Context, b Broker, timeout time.Duration, onF
 		}
 		d.last.Store(new(time.Now()))
 	}
+
 	for n := 0; ctx.Err() == nil; n++ {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		stop, err := b.Follow(limited, beaconTopic, receive, func() {})

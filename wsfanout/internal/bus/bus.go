@@ -1,11 +1,16 @@
 // Package bus replaces the links between hubs with three kinds of topics in their broker:
 //
 //   - The list of members, which hubs change with conditional appends (members.go).
-//   - A journal of notices that no hub may miss unawares, such as revocations (journal.go, rollcall.go).
+//   - A journal of notices that no hub may miss without noticing, such as revocations (journal.go).
+//     Its writers give way to the one that has waited longest (claim.go), and prove together that
+//     a restart of the broker has lost no notice (rollcall.go).
 //   - An inbox for each hub, which carries pings and reliable streams (inbox.go).
 //
 // It needs only the required methods of a broker, and an idle hub's traffic does not depend on the
 // number of hubs. All entries are JSON, and hubs of every version share them.
+//
+// A hub without a Bus can detect the hubs that only the bus reaches (beacon.go). The terms store,
+// log and entry are those of package relay.
 package bus
 
 import (
@@ -88,11 +93,12 @@ type env struct {
 // New returns a Bus that only queues the messages of Record until Run is called.
 func New(cfg Config) *Bus {
 	b := &Bus{env: env{Config: cfg}, ready: make(chan struct{})}
-	b.members = members{env: &b.env, stale: make(chan struct{}, 1), turn: make(chan struct{}, 1)}
+	b.members = members{env: &b.env, stale: make(chan struct{}, 1), updating: make(chan struct{}, 1)}
 	b.members.current.Store(&list{})
 	b.journal = journal{env: &b.env, members: &b.members, stale: make(chan struct{}, 1), queued: make(chan struct{}, 1)}
 	b.inbox = inbox{env: &b.env, members: &b.members, peers: map[string]*peer{}, silent: map[string]int{}}
 	b.journal.rollCall = rollCall{env: &b.env, journal: &b.journal, recent: map[*page]bool{}, responded: map[response]bool{}}
+
 	b.members.onChange = func(l *list, joined bool) {
 		if !b.journal.rollCall.enabled {
 			return
@@ -113,16 +119,19 @@ func (b *Bus) Run(ctx context.Context, id string, timeout time.Duration) {
 	e.ID = id
 	e.Timeout = timeout
 	e.mu.Unlock()
+
 	changed := func() { wake.Send(b.members.stale) }
 	defer e.follow(ctx, inboxTopic+e.ID, b.inbox.receive, func() {})()
 	defer e.follow(ctx, membersTopic, func(relay.Entry) { changed() }, changed)()
 	defer e.follow(ctx, journalTopic, b.journal.receive, b.journal.doubt)()
+
 	if e.retry(ctx, b.journal.begin) && e.retry(ctx, b.members.refresh) {
 		close(b.ready)
 		for _, loop := range []func(context.Context){b.members.watch, b.journal.watch, b.journal.write, b.inbox.watch, e.sendBeacons} {
 			e.spawn(loop)
 		}
 	}
+
 	<-ctx.Done()
 	e.mu.Lock()
 	e.ctx = nil
@@ -140,6 +149,7 @@ func (b *Bus) Err() error {
 	return b.env.err
 }
 
+// spawn runs fn on a goroutine that Run waits for. It does nothing unless Run is running.
 func (e *env) spawn(fn func(context.Context)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -154,6 +164,8 @@ func (e *env) retry(ctx context.Context, fn func(context.Context) error) bool {
 		limited, cancel := context.WithTimeout(ctx, e.Timeout)
 		err := fn(limited)
 		cancel()
+
+		// A conflict is retried sooner than a failure, and Err does not report it.
 		delay := backoff.Delay(n, time.Millisecond, interval/4)
 		if !errors.Is(err, relay.ErrMoved) {
 			delay = backoff.Delay(n, 50*time.Millisecond, interval)
@@ -161,6 +173,7 @@ func (e *env) retry(ctx context.Context, fn func(context.Context) error) bool {
 			e.err = err
 			e.mu.Unlock()
 		}
+
 		if err == nil {
 			return true
 		}
@@ -169,6 +182,7 @@ func (e *env) retry(ctx context.Context, fn func(context.Context) error) bool {
 	return false
 }
 
+// follow follows a topic, and retries until that succeeds or ctx ends.
 func (e *env) follow(ctx context.Context, topic string, fn func(relay.Entry), onLoss func()) (stop func()) {
 	if !e.retry(ctx, func(ctx context.Context) (err error) {
 		stop, err = e.Broker.Follow(ctx, topic, fn, onLoss)
@@ -196,7 +210,7 @@ func (e *env) append(ctx context.Context, topic string, l relay.Log, v any) erro
 // maxPayload is how many bytes fit into an entry, with room for their encoding and the other fields.
 func (e *env) maxPayload() int { return min(e.Broker.MaxData(), 1<<20) / 2 }
 
-// lastNumber returns the number of the last entry of l, or otherwise.
+// lastNumber returns the number of the last entry of l, or the argument otherwise if l is empty.
 func lastNumber(l relay.Log, otherwise uint64) (n uint64) {
 	if k := len(l.Entries); k > 0 {
 		n = l.Entries[k-1].Number

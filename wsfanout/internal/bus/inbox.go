@@ -42,7 +42,8 @@ type stream struct {
 // restart drops the waiting messages. An empty one takes their place, to announce the new session.
 func (s *stream) restart() { *s = stream{session: s.session + 1, buf: []byte{'\n'}} }
 
-// A peer is never forgotten, because a hub that was removed from the list may continue its stream.
+// A peer holds the two streams between this hub and another. It is never forgotten, because a hub
+// that was removed from the list may continue its stream.
 type peer struct {
 	in      stream // only receive uses it
 	out     stream
@@ -66,17 +67,20 @@ func (b *Bus) Post(to string, message []byte) {
 	in := &b.inbox
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	p := in.peerLocked(to)
 	if len(p.out.buf) > maxBacklog {
 		p.out.restart()
 	}
 	p.out.buf = append(append(p.out.buf, message...), '\n')
+
 	if p.acked == nil {
 		p.acked = make(chan struct{}, 1)
 		in.spawn(func(ctx context.Context) { in.transmit(ctx, to, p) })
 	}
 }
 
+// peerLocked returns the state for a hub, which it creates if necessary.
 func (in *inbox) peerLocked(id string) *peer {
 	if in.peers[id] == nil {
 		in.peers[id] = &peer{}
@@ -84,6 +88,7 @@ func (in *inbox) peerLocked(id string) *peer {
 	return in.peers[id]
 }
 
+// sendTo sends a packet to the inbox of a hub in the background. It may be lost.
 func (in *inbox) sendTo(id string, p packet) {
 	p.From, p.Version = in.ID, in.members.current.Load().Version
 	in.send(inboxTopic+id, p)
@@ -102,13 +107,16 @@ func (in *inbox) transmit(ctx context.Context, to string, p *peer) {
 			s.restart()
 			since = time.Now()
 		}
+
 		if gone || s.buf == nil {
 			p.acked = nil
 			in.mu.Unlock()
 			return
 		}
+
 		in.sendTo(to, packet{Session: s.session, Offset: s.offset, Data: s.buf[:min(len(s.buf), limit)]})
 		in.mu.Unlock()
+
 		select {
 		case <-ctx.Done():
 		case <-acked:
@@ -120,11 +128,13 @@ func (in *inbox) transmit(ctx context.Context, to string, p *peer) {
 	}
 }
 
+// receive handles a packet: it advances the outgoing stream, responds to a ping, or accepts data.
 func (in *inbox) receive(e relay.Entry) {
 	var k packet
 	if json.Unmarshal(e.Data, &k) != nil || k.Offset < 0 {
 		return
 	}
+
 	in.mu.Lock()
 	delete(in.silent, k.From)
 	p := in.peerLocked(k.From)
@@ -134,11 +144,13 @@ func (in *inbox) receive(e relay.Entry) {
 		wake.Send(p.acked)
 	}
 	in.mu.Unlock()
-	// The sender's messages may rely on its list, so they wait until this hub has that too.
+	// The sender's messages may rely on its list, so they wait until this hub has that too. They
+	// are not acknowledged until then, so the sender repeats them.
 	behind := k.Version > in.members.applied.Load()
 	if behind {
 		wake.Send(in.members.stale)
 	}
+
 	if k.Ping {
 		in.sendTo(k.From, packet{})
 	} else if k.Data != nil && !behind {
@@ -152,10 +164,14 @@ func (in *inbox) accept(s *stream, k *packet) {
 		*s = stream{session: k.Session}
 		in.Handler.Reset(k.From)
 	}
+
+	// A repeated packet may overlap the bytes that this hub has already.
 	if known := s.offset - k.Offset; k.Session == s.session && known >= 0 && known < int64(len(k.Data)) {
 		s.offset, s.buf = k.Offset+int64(len(k.Data)), append(s.buf, k.Data[known:]...)
 	}
+
 	in.sendTo(k.From, packet{Session: s.session, Offset: s.offset})
+
 	if end := bytes.LastIndexByte(s.buf, '\n'); end >= 0 {
 		for message := range bytes.SplitSeq(s.buf[:end], []byte{'\n'}) {
 			if len(message) > 0 {
@@ -166,8 +182,8 @@ func (in *inbox) accept(s *stream, k *packet) {
 	}
 }
 
-// introduce pings the members of the list that this hub has entered, until they have it. A removed
-// member may only be cut off, so it counts until its last read is too old for a roll call.
+// introduce pings the members of the list that this hub has entered, until they have that list. A
+// removed member may only be cut off, so it counts until its last read is too old for a roll call.
 func (in *inbox) introduce(ctx context.Context, l *list) {
 	m, unaware := in.members, slices.Clone(l.ids)
 	began := time.Now()
@@ -181,6 +197,7 @@ func (in *inbox) introduce(ctx context.Context, l *list) {
 		for _, id := range unaware {
 			in.sendTo(id, packet{Ping: true})
 		}
+
 		if len(unaware) == 0 {
 			m.known.Store(max(m.known.Load(), l.Version))
 		}
@@ -188,7 +205,8 @@ func (in *inbox) introduce(ctx context.Context, l *list) {
 	})
 }
 
-// watch removes failed members. Each hub pings only the next in the list, until that is silent.
+// watch removes failed members. Each hub pings only the next member in the list, and further ones
+// only while that is silent.
 func (in *inbox) watch(ctx context.Context) {
 	for backoff.Sleep(ctx, interval) == nil {
 		if failed := in.ping(in.members.current.Load().ids); len(failed) > 0 {
@@ -206,14 +224,17 @@ func (in *inbox) ping(ids []string) (failed []string) {
 	if self < 0 || len(ids) == 1 {
 		return nil
 	}
+
 	in.mu.Lock()
 	defer in.mu.Unlock()
+	// The packet that this hub sends to itself shows in the next round whether the broker delivers.
 	before := in.silent
 	in.silent = map[string]int{in.ID: 1}
 	in.sendTo(in.ID, packet{})
 	if before[in.ID] > 0 {
 		return nil
 	}
+
 	for i, reach := 1, 1; i <= reach && i < len(ids); i++ {
 		id := ids[(self+i)%len(ids)]
 		in.silent[id] = before[id] + 1

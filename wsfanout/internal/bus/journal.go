@@ -19,8 +19,8 @@ const (
 	journalTopic = Prefix + "journal"
 
 	broadcastDelay = 25 * time.Millisecond // for each member, so a hub receives at most 40 pages a second
-	maxQueuedPages = 16
-	noticeOverhead = 48 // bytes of JSON around a message
+	maxQueuedPages = 16                    // Record leaves further notices out, and marks the last page as lost
+	noticeOverhead = 48                    // bytes of JSON around a message
 )
 
 // A page is an entry of the journal, or a message to its followers.
@@ -37,6 +37,7 @@ type page struct {
 	stored chan struct{}
 }
 
+// A notice is a message of Record or Broadcast.
 type notice struct {
 	Age     time.Duration   `json:"age,omitempty"`
 	Message json.RawMessage `json:"message"`
@@ -88,6 +89,7 @@ func (b *Bus) Record(message []byte) <-chan struct{} {
 			p.Lost = true
 		}
 	}
+
 	wake.Send(j.queued)
 	return j.queue[len(j.queue)-1].stored
 }
@@ -99,6 +101,7 @@ func (b *Bus) Broadcast(message []byte) {
 	defer j.mu.Unlock()
 	if j.broadcast == nil {
 		j.broadcast = &page{}
+		// Collect messages for a while, and send them as one page.
 		j.spawn(func(ctx context.Context) {
 			_ = backoff.Sleep(ctx, broadcastDelay*time.Duration(len(b.Members())))
 			j.mu.Lock()
@@ -116,6 +119,7 @@ func (b *Bus) Recheck() uint64 {
 	return b.journal.checks.Add(1)
 }
 
+// write stores the queued pages in order until ctx ends.
 func (j *journal) write(ctx context.Context) {
 	for {
 		select {
@@ -123,6 +127,7 @@ func (j *journal) write(ctx context.Context) {
 			return
 		case <-j.queued:
 		}
+
 		j.mu.Lock()
 		pages := j.queue
 		j.queue = nil
@@ -147,6 +152,8 @@ func (j *journal) storePage(ctx context.Context, p *page) string {
 	return own.store
 }
 
+// writePage makes one attempt to append a page that has waited since began. It returns
+// relay.ErrMoved if it must give way to a claim or has lost a conflict.
 func (j *journal) writePage(ctx context.Context, p *page, began time.Time) error {
 	if j.claim.precedes(began) {
 		return relay.ErrMoved
@@ -155,13 +162,16 @@ func (j *journal) writePage(ctx context.Context, p *page, began time.Time) error
 	if err != nil {
 		return err
 	}
+
 	p.After = lastNumber(l, 0)
 	p.store = l.ID
 	for i, n := range p.Notices {
 		p.Notices[i].Age = time.Since(n.at)
 	}
+
 	err = j.append(ctx, journalTopic, l, p)
-	// A hub whose appends fail for another reason must not hold up the others.
+	// A writer that keeps losing conflicts claims the journal. One whose appends fail for another
+	// reason must not hold up the others.
 	if errors.Is(err, relay.ErrMoved) && time.Since(began) > claimAfter {
 		p.Waited = time.Since(began)
 		j.send(journalTopic, page{Waited: p.Waited})
@@ -176,12 +186,14 @@ func (j *journal) handle(e relay.Entry) (after uint64, complete bool) {
 	if json.Unmarshal(e.Data, &p) != nil {
 		return 0, false
 	}
+
 	if p.Response != nil {
 		j.rollCall.receive(p.Response)
 	}
 	if p.Waited > 0 {
 		j.claim.observe(p.Waited, e.Number != 0)
 	}
+
 	for _, n := range p.Notices {
 		j.Handler.Notice(n.Message, n.Age)
 	}
@@ -192,15 +204,17 @@ func (j *journal) handle(e relay.Entry) (after uint64, complete bool) {
 func (j *journal) receive(e relay.Entry) {
 	after, complete := j.handle(e)
 	switch {
-	case e.Number == 0:
+	case e.Number == 0: // It was only sent, and is not a part of the journal.
 	case complete && after == 0: // Only a read can tell whether an earlier log was discarded.
 		wake.Send(j.stale)
+		// The entry follows the last one that was handled, or has been handled already.
 	case complete && (j.last.CompareAndSwap(after, e.Number) || e.Number <= j.last.Load()):
 	default:
 		j.doubt()
 	}
 }
 
+// doubt reports that notices may be missing, and starts a read to find out.
 func (j *journal) doubt() {
 	j.Handler.Doubt()
 	wake.Send(j.stale)
@@ -217,6 +231,7 @@ func (j *journal) begin(ctx context.Context) error {
 	return err
 }
 
+// watch verifies the journal once in every interval, and whenever stale is signaled.
 func (j *journal) watch(ctx context.Context) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -243,8 +258,10 @@ func (j *journal) verify(ctx context.Context) error {
 	began := time.Now()
 	roll := j.members.current.Load()
 	j.lost = j.rollCall.refuted(roll) || j.lost
+
 	var lineage hint.Lineage
 	l, err := j.Broker.Read(hint.WithLineage(ctx, &lineage), journalTopic, last)
+	// With another store the journal has begun again, and only a roll call can rule out a loss.
 	if err == nil && l.ID != j.store {
 		j.doubt()
 		next := l.ID
@@ -256,13 +273,16 @@ func (j *journal) verify(ctx context.Context) error {
 		j.lost = j.lost || !complete || l.ID != next
 		last = 0
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if l.ID == j.store { // Entries that were followed during the read may be discarded already.
 		last = max(last, j.last.Load())
 		l.Entries = slices.DeleteFunc(l.Entries, func(e relay.Entry) bool { return e.Number <= last })
 	}
+
 	// A log that is empty or has begun again may have had entries that the broker has discarded.
 	discarded := l.Oldest > max(j.newest, last)+1
 	j.lost = j.lost || (len(l.Entries) == 0 && discarded)
@@ -271,17 +291,20 @@ func (j *journal) verify(ctx context.Context) error {
 		j.lost = j.lost || !complete || (after == 0 && discarded) || (after != 0 && after != last)
 		last = e.Number
 	}
+
 	if l.ID != j.store || last > j.last.Load() {
 		j.last.Store(last)
 	}
 	j.store = l.ID
 	j.newest = l.Newest
+
 	if j.lost { // The list may be lost too.
 		j.doubt()
 		if err := j.members.refresh(ctx); err != nil {
 			return err
 		}
 	}
+
 	j.Handler.Verified(check, j.lost)
 	j.lost = false
 	j.rollCall.readAt = began

@@ -40,13 +40,13 @@ func (l *list) changesFrom(old *list) uint64 {
 // members keeps this hub's copy of the list, and this hub in the list.
 type members struct {
 	*env
-	stale   chan struct{} // asks for a refresh
-	turn    chan struct{} // a mutex for update whose wait can be canceled
-	current atomic.Pointer[list]
-	applied atomic.Uint64 // the version that the handler has finished with
-	leaving atomic.Bool
-	store   string // Log.ID of the last update; guarded by turn
-	newest  uint64 // its Log.Newest, likewise
+	stale    chan struct{} // requests a refresh
+	updating chan struct{} // a mutex for update whose wait can be canceled
+	current  atomic.Pointer[list]
+	applied  atomic.Uint64 // the version that the handler has finished with
+	leaving  atomic.Bool
+	store    string // Log.ID of the last update; guarded by updating
+	newest   uint64 // its Log.Newest, likewise
 
 	joined   atomic.Uint64 // the version with which this hub last entered the list; the maximum while outside
 	known    atomic.Uint64 // the value of joined that all members have reached
@@ -62,6 +62,7 @@ func (b *Bus) Leave(ctx context.Context) {
 	b.env.retry(ctx, b.members.refresh)
 }
 
+// watch refreshes the list whenever stale is signaled.
 func (m *members) watch(ctx context.Context) {
 	for {
 		select {
@@ -75,14 +76,16 @@ func (m *members) watch(ctx context.Context) {
 
 func (m *members) refresh(ctx context.Context) error { return m.update(ctx, nil) }
 
-// update reads the list, and writes it if it is wrong about this hub or has one of the failed.
+// update reads the list, and writes it if it is wrong about this hub or has one of the failed
+// members. If the broker has lost the list, update restores it from this hub's copy.
 func (m *members) update(ctx context.Context, failed []string) error {
 	select {
-	case m.turn <- struct{}{}:
-		defer func() { <-m.turn }()
+	case m.updating <- struct{}{}:
+		defer func() { <-m.updating }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	var lineage hint.Lineage
 	log, err := m.Broker.Last(hint.WithLineage(ctx, &lineage), membersTopic)
 	if err != nil {
@@ -92,18 +95,23 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	for _, e := range log.Entries {
 		_ = json.Unmarshal(e.Data, &stored) // A damaged list is replaced like a lost one.
 	}
+
 	known := m.current.Load()
 	lost := stored.Version < known.Version
-	if lost { // A hub that has joined since the loss adds itself again.
+	// The broker has lost the list. A hub that has joined since the loss adds itself again.
+	if lost {
 		stored = *known
 	}
+
 	next := &list{Version: stored.Version, Members: map[string]bool{m.ID: true}}
 	next.Legacy = cmp.Or(stored.Legacy, stored.Version, 1)
 	maps.Copy(next.Members, stored.Members)
 	maps.DeleteFunc(next.Members, func(id string, _ bool) bool {
 		return slices.Contains(failed, id) || (id == m.ID && m.leaving.Load())
 	})
-	if !stored.has(m.ID) { // The append may succeed although it returns an error.
+
+	// This hub counts as outside before the append, which may succeed although it returns an error.
+	if !stored.has(m.ID) {
 		m.joined.Store(math.MaxUint64)
 	}
 	if lost || !maps.Equal(next.Members, stored.Members) {
@@ -113,10 +121,12 @@ func (m *members) update(ctx context.Context, failed []string) error {
 		}
 		log.Newest++
 	}
+
 	// Lists that went unread with the previous store count as a change.
 	unread := lineage.Reported && log.ID != m.store && (lineage.Previous != m.store || lineage.Newest > m.newest)
 	m.store = log.ID
 	m.newest = log.Newest
+
 	joined := next.has(m.ID) && m.joined.CompareAndSwap(math.MaxUint64, next.Version)
 	if joined || unread || next.Version != known.Version || !maps.Equal(next.Members, known.Members) {
 		next.ids = slices.Sorted(maps.Keys(next.Members))

@@ -34,10 +34,10 @@ type rollCall struct {
 	journal *journal
 	enabled bool // the broker reports lineages; set before the hub is ready
 
-	// Only the goroutine that reads uses these fields. Two are from the start of its last good read.
-	readAt time.Time
-	roll   *list
-	proven *list // the roll of the last proof, until that is refuted
+	// Only the goroutine that reads uses these fields.
+	readAt time.Time // when the last good read began
+	roll   *list     // the members at that time
+	proven *list     // the roll of the last proof, until that is refuted
 
 	mu        sync.Mutex
 	recent    map[*page]bool // in flight, or stored within recentTTL
@@ -56,6 +56,7 @@ func (r *rollCall) write(ctx context.Context, p *page) {
 	r.mu.Lock()
 	r.recent[p] = true
 	r.mu.Unlock()
+
 	store := r.journal.storePage(ctx, p)
 	r.spawn(func(ctx context.Context) {
 		for ; store != ""; store = r.journal.storePage(ctx, p) {
@@ -65,6 +66,7 @@ func (r *rollCall) write(ctx context.Context, p *page) {
 				break
 			}
 		}
+
 		time.AfterFunc(recentTTL, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -95,9 +97,11 @@ func (r *rollCall) awaitKnown(ctx context.Context) {
 // run takes part in the roll call for a new store, and reports whether the proof holds.
 func (r *rollCall) run(ctx context.Context, store string) bool {
 	r.spawn(func(ctx context.Context) { r.respond(ctx, store) })
+
 	r.mu.Lock()
 	maps.DeleteFunc(r.responded, func(v response, _ bool) bool { return v.Store != store })
 	r.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, rollCallTimeout)
 	defer cancel()
 	m := r.journal.members
@@ -119,6 +123,7 @@ func (r *rollCall) refuted(roll *list) bool {
 
 // respond writes the recent pages again, and then sends the response a few times, since it may be lost.
 func (r *rollCall) respond(ctx context.Context, store string) {
+	// Merge the pages into as few as fit the broker's limit.
 	var copies []*page
 	r.mu.Lock()
 	for p := range r.recent {
@@ -129,15 +134,18 @@ func (r *rollCall) respond(ctx context.Context, store string) {
 		c.Notices, c.size, c.Lost = append(c.Notices, p.Notices...), c.size+p.size, c.Lost || p.Lost
 	}
 	r.mu.Unlock()
+
 	for _, p := range copies {
 		r.journal.storePage(ctx, p) // It fails only if ctx ends.
 	}
+
 	for delay := interval / 4; ctx.Err() == nil && delay < rollCallTimeout; delay *= 2 {
 		r.send(journalTopic, page{Response: &response{r.ID, store, r.journal.members.current.Load().Version}})
 		_ = backoff.Sleep(ctx, delay)
 	}
 }
 
+// receive notes the response of a hub.
 func (r *rollCall) receive(v *response) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

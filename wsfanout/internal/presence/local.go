@@ -17,11 +17,13 @@ type localTopic struct {
 	known    *rosterCopy          // the roster that local subscribers have been sent, or nil
 }
 
+// A rosterCopy is what this node knows of a topic's roster.
 type rosterCopy struct {
 	users set // nil if there are too many to name
 	count int
 }
 
+// A departure is the closing of a user's last socket. It counts as leaving after Tracker.Delay.
 type departure struct {
 	topic, user string
 	at          time.Time
@@ -35,6 +37,7 @@ func (t *Tracker) Join(now time.Time, topic, user string, announce bool) {
 		t.local[topic] = l
 		t.samples.add(topic)
 	}
+
 	_, present := l.sockets[user]
 	l.sockets[user]++
 	delete(l.departed, user)
@@ -49,6 +52,7 @@ func (t *Tracker) Leave(now time.Time, topic, user string) {
 	if l == nil {
 		return
 	}
+
 	if _, conns := TopicOf(topic); conns { // A connection does not come back.
 		delete(l.sockets, user)
 		t.report(now, l, Users{Topic: topic, Leave: []string{user}})
@@ -88,16 +92,19 @@ func (t *Tracker) Known(topic string) (Users, bool) {
 	return Users{Topic: topic, All: true, Join: l.known.users.sorted(), Count: l.known.count}, true
 }
 
+// expire reports the users as gone whose last socket closed Delay ago.
 func (t *Tracker) expire(now time.Time) {
 	for len(t.departures) > 0 && now.Sub(t.departures[0].at) >= t.Delay {
 		d := t.departures[0]
 		t.departures = t.departures[1:]
+		// A user who has joined again since then is not in departed, or has a later time there.
 		if l := t.local[d.topic]; l != nil && l.departed[d.user].Equal(d.at) {
 			delete(l.departed, d.user)
 			delete(l.sockets, d.user)
 			t.report(now, l, Users{Topic: d.topic, Leave: []string{d.user}})
 		}
 	}
+
 	if len(t.departures) == 0 {
 		t.departures = nil
 	}
@@ -112,14 +119,17 @@ func (t *Tracker) report(now time.Time, l *localTopic, u Users) {
 		t.rescan = true // Tick tries again
 		return
 	}
+
 	if term != l.reported {
 		u = Users{Topic: u.Topic, Join: slices.Collect(maps.Keys(l.sockets)), All: true}
 		l.reported = term
 	}
+
 	u.End = len(l.sockets) == 0
 	if u.End {
 		delete(t.local, u.Topic)
 	}
+
 	u.Announce = l.announce
 	if term.Node == t.self {
 		t.applyReport(now, t.self, &u)
@@ -134,27 +144,30 @@ func (t *Tracker) applyRoster(now time.Time, u *Users) {
 	if l == nil {
 		return
 	}
+
 	old := l.known
 	named := old != nil && old.users != nil
 	users := setOf(u.Join)
 	switch {
+	// A new leader may lack reports, so its count may be too low.
 	case u.Early && old != nil && !named && u.Count < old.count:
 		return
 	case u.CountOnly:
 		l.known = &rosterCopy{count: u.Count}
 		t.out.Changes = append(t.out.Changes, Users{Topic: u.Topic, Count: u.Count})
 		return
-	case !u.All && !named: // there is no list to change; a full report makes the leader send one
+	case !u.All && !named: // There is no list to change. A full report makes the leader send one.
 		l.known = nil
 		l.reported = cursor.Term{}
 		t.report(now, l, Users{Topic: u.Topic})
 		return
-	case named && (!u.All || u.Early):
+	case named && (!u.All || u.Early): // An early list only adds users, because it may lack some.
 		maps.Copy(users, old.users)
 		for _, user := range u.Leave {
 			delete(users, user)
 		}
 	}
+
 	l.known = &rosterCopy{users, len(users)}
 	change := Users{Topic: u.Topic, Count: len(users)}
 	if named {

@@ -12,10 +12,10 @@ import (
 type roster struct {
 	topic    string
 	term     cursor.Term
-	since    time.Time // start of term
-	complete bool      // every node has had time to report in this term
-	stale    set       // nodes that have reported only in an earlier term
-	nodes    map[string]set
+	since    time.Time      // start of term
+	complete bool           // every node has had time to report in this term
+	stale    set            // nodes that have reported only in an earlier term
+	nodes    map[string]set // the users of each node
 	count    map[string]int // on how many nodes each user is
 
 	announce    bool
@@ -47,6 +47,7 @@ func (t *Tracker) touch(r *roster) {
 	}
 }
 
+// applyReport applies a node's report to the topic's roster, which it creates if necessary.
 func (t *Tracker) applyReport(now time.Time, from string, u *Users) {
 	r := t.rosters[u.Topic]
 	if r == nil {
@@ -66,11 +67,13 @@ func (t *Tracker) applyReport(now time.Time, from string, u *Users) {
 		t.rosters[u.Topic] = r
 		t.samples.add(u.Topic)
 	}
+
 	t.touch(r)
 	t.renew(now, r, t.leader(u.Topic))
 	if r.nodes[from] == nil {
 		r.nodes[from], r.needAll[from] = set{}, true
 	}
+
 	if u.All {
 		keep := setOf(u.Join)
 		for user := range r.nodes[from] {
@@ -81,6 +84,7 @@ func (t *Tracker) applyReport(now time.Time, from string, u *Users) {
 		r.needAll[from] = true
 		delete(r.stale, from)
 	}
+
 	for _, user := range u.Join {
 		r.add(from, user)
 	}
@@ -92,15 +96,18 @@ func (t *Tracker) applyReport(now time.Time, from string, u *Users) {
 	}
 }
 
+// add puts a user on a node. A join cancels a leave that has not been announced yet.
 func (r *roster) add(node, user string) {
 	if r.nodes[node][user] {
 		return
 	}
+
 	r.nodes[node][user] = true
 	r.count[user]++
 	if r.count[user] > 1 || !r.announce {
 		return
 	}
+
 	r.changed = true
 	switch _, missing := r.missing[user]; {
 	case missing:
@@ -118,15 +125,18 @@ func (r *roster) remove(now time.Time, node, user string, left bool) {
 	if !r.nodes[node][user] {
 		return
 	}
+
 	delete(r.nodes[node], user)
 	r.count[user]--
 	if r.count[user] > 0 {
 		return
 	}
+
 	delete(r.count, user)
 	if !r.announce {
 		return
 	}
+
 	r.changed = true
 	switch {
 	case r.join[user]:
@@ -138,17 +148,20 @@ func (r *roster) remove(now time.Time, node, user string, left bool) {
 	}
 }
 
+// dropNode drops a node's reports from all rosters.
 func (t *Tracker) dropNode(now time.Time, node string) {
 	for _, r := range t.rosters {
 		t.dropReports(now, r, node, false)
 	}
 }
 
+// dropReports takes all users off a node; see remove for left. It drops a roster without nodes.
 func (t *Tracker) dropReports(now time.Time, r *roster, node string, left bool) {
 	t.touch(r)
 	for user := range r.nodes[node] {
 		r.remove(now, node, user, left)
 	}
+
 	delete(r.nodes, node)
 	delete(r.needAll, node)
 	delete(r.stale, node)
@@ -173,6 +186,7 @@ func (t *Tracker) pruneRosters(now time.Time) {
 			t.dropRoster(r)
 			continue
 		}
+
 		if now.Sub(r.since) >= t.Delay {
 			for node := range r.stale {
 				t.dropReports(now, r, node, false)
@@ -190,28 +204,33 @@ func (t *Tracker) Announced(topic string) bool {
 
 // announce sends the changes of a roster to the nodes with subscribers.
 func (t *Tracker) announce(now time.Time, r *roster) {
+	// The users of a lost node who have not come back within Delay have left.
 	for user, since := range r.missing {
 		if now.Sub(since) >= t.Delay {
 			delete(r.missing, user)
 			r.leave[user], r.changed = true, true
 		}
 	}
+
 	if !r.complete && now.Sub(r.since) >= t.Delay {
-		r.complete = true // a user who has not been reported by now has left
+		r.complete = true // A user who has not been reported by now has left.
 		for node := range r.nodes {
 			r.needAll[node] = true
 		}
 	}
+
 	large := len(r.count) > t.maxNames
 	if len(r.needAll) == 0 && (!r.changed || (large && now.Sub(r.announcedAt) < countInterval)) {
 		return
 	}
+
 	needAll, join, leave := r.needAll, r.join.sorted(), r.leave.sorted()
 	r.needAll = set{}
 	r.join = set{}
 	r.leave = set{}
 	r.changed = false
 	r.announcedAt = now
+
 	for node := range r.nodes {
 		u := Users{Topic: r.topic, Count: len(r.count), CountOnly: large, Early: !r.complete}
 		switch {
@@ -225,6 +244,7 @@ func (t *Tracker) announce(now time.Time, r *roster) {
 			u.Join = join
 			u.Leave = leave
 		}
+
 		if node == t.self {
 			t.applyRoster(now, &u)
 		} else {

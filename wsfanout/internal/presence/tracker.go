@@ -5,6 +5,9 @@
 // another node does not count as leaving. A full report repairs whatever a leader has missed.
 //
 // A Tracker has no goroutine, clock or lock. Its caller passes the time and sends its output.
+//
+// local.go has this node's users and its reports, and roster.go the leader's side. samples.go finds
+// changes of leaders, and conns.go tracks connections in place of users.
 package presence
 
 import (
@@ -113,6 +116,7 @@ func (t *Tracker) SetView(now time.Time, self string, alive []string) {
 	before := t.view
 	t.rescan = true
 	t.self, t.view, t.scanUntil = self, make(map[string]bool, len(alive)), now.Add(t.Delay)
+
 	for _, node := range alive {
 		t.view[node] = true
 		if !before[node] && node != self {
@@ -137,13 +141,16 @@ func (t *Tracker) Resync(now time.Time, node string) {
 // It begins after Delay without another call, so that it adds no load while members come and go.
 func (t *Tracker) Repair(now time.Time) { t.repairAt = now.Add(t.Delay) }
 
+// repair forgets the terms of all reports and rosters, so that every node reports again.
 func (t *Tracker) repair(now time.Time) {
 	t.repairAt = time.Time{}
 	t.scanUntil = now.Add(t.Delay)
 	t.rescan = true
+
 	for _, l := range t.local {
 		l.reported = cursor.Term{}
 	}
+
 	reporters := set{}
 	for _, r := range t.rosters {
 		r.term = cursor.Term{}
@@ -164,6 +171,7 @@ func (t *Tracker) Receive(now time.Time, from string, m *Message) {
 			t.applyReport(now, from, u)
 		}
 	}
+
 	if m.Resend {
 		t.scanUntil = now.Add(t.Delay)
 		t.rescan = true
@@ -173,9 +181,11 @@ func (t *Tracker) Receive(now time.Time, from string, m *Message) {
 			}
 		}
 	}
+
 	for i := range m.Rosters {
 		t.applyRoster(now, &m.Rosters[i])
 	}
+
 	if m.Query != nil {
 		t.send(from, Message{Response: t.respond(m.Query)})
 	}
@@ -196,6 +206,7 @@ func (t *Tracker) Query(id uint64, topic string, countOnly bool) {
 	}
 }
 
+// respond returns the response to a query.
 func (t *Tracker) respond(q *Users) *Users {
 	u := &Users{Topic: q.Topic, QueryID: q.QueryID, NotLeader: t.leader(q.Topic).Node != t.self}
 	if r := t.rosters[q.Topic]; r != nil && !u.NotLeader {
@@ -213,12 +224,14 @@ func (t *Tracker) Tick(now time.Time) {
 	if !t.repairAt.IsZero() && !now.Before(t.repairAt) {
 		t.repair(now)
 	}
+
 	if now.Before(t.scanUntil) || now.Sub(t.scanned) >= scanInterval {
 		t.scanned = now
 		if t.samples.refresh(t.leader) || t.rescan {
 			t.scan(now)
 		}
 	}
+
 	for topic, r := range t.pending {
 		t.announce(now, r)
 		if r.complete && !r.changed && len(r.missing)+len(r.needAll) == 0 {

@@ -117,7 +117,11 @@ func (c *copyLog) needsSource(id string) bool {
 // inActivePair reports whether this node is the leader or the replica of the active term, and must
 // therefore complete its copy.
 func (p *partition) inActivePair() bool {
-	return p.copy != nil && (p.role == leading || (p.role == idle && p.active.Replica == p.node.cfg.ID && p.copy.term == p.active.Term))
+	if p.copy == nil {
+		return false
+	}
+	isReplica := p.role == idle && p.active.Replica == p.node.cfg.ID && p.copy.term == p.active.Term
+	return p.role == leading || isReplica
 }
 
 // backfill requests older records, newest first (R22). A partition has one batch in flight. The
@@ -128,8 +132,10 @@ func (p *partition) backfill() {
 	n := p.node
 	c := p.copy
 	// Wait for the batch in flight or for the backoff, unless the batch's source has left the view.
-	if f := p.fetch; f != nil && f.retryAt > n.now && (!f.inFlight || n.isMember(f.from)) {
-		return
+	if f := p.fetch; f != nil && f.retryAt > n.now {
+		if !f.inFlight || n.isMember(f.from) {
+			return
+		}
 	}
 
 	p.endFetch()
@@ -155,7 +161,9 @@ func (p *partition) backfill() {
 		return
 	}
 
-	if (n.activeFetches >= n.cfg.Moves || len(n.deferredInstalls) > 0) && (p.leader == nil || len(p.leader.held) == 0) {
+	nodeIsBusy := n.activeFetches >= n.cfg.Moves || len(n.deferredInstalls) > 0
+	subscriptionWaits := p.leader != nil && len(p.leader.held) > 0
+	if nodeIsBusy && !subscriptionWaits {
 		// The time spent waiting for other work does not count toward the timeout.
 		state.deadline = n.now + backfillTimeout
 	} else {
@@ -245,7 +253,9 @@ func (p *partition) onFetch(from string, m *wire.Fetch) {
 	if c := p.copy; c != nil {
 		if l := c.topics.get(m.Topic); l != nil && l.holds(m.Before) {
 			o := l.before(m.Before.Offset, p.node.cfg.chunk())
-			b.Base, b.Records, b.Older = l.at(o), l.after(o, m.Before.Offset, p.node.now), o > l.first || l.sources != 0
+			b.Base = l.at(o)
+			b.Records = l.after(o, m.Before.Offset, p.node.now)
+			b.Older = o > l.first || l.sources != 0
 		}
 	}
 	p.shard.send(from, true, b)
@@ -274,7 +284,9 @@ func (p *partition) onBackfill(from string, m *wire.Backfill) {
 
 	state := &c.backfill
 	if l := c.topics.get(m.Topic); l != nil && l.sources != 0 && p.applyBackfill(l, m) {
-		f.progress, state.emptyBatches, state.deadline = true, 0, n.now+backfillTimeout
+		f.progress = true
+		state.emptyBatches = 0
+		state.deadline = n.now + backfillTimeout
 		p.serveHeldSubs()
 	}
 

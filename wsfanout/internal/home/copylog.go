@@ -94,7 +94,9 @@ func (c *copyLog) beginEpoch(term Term, verified bool) {
 // extends reports whether this log contains that of a copy with the given term and length, apart
 // from trimmed records and forgotten topics.
 func (c *copyLog) extends(term Term, length uint64) bool {
-	return !term.IsZero() && ((term == c.term && length <= c.length) || (term == c.parent && length <= c.parentLength))
+	prefixOfThis := term == c.term && length <= c.length
+	prefixOfParent := term == c.parent && length <= c.parentLength
+	return !term.IsZero() && (prefixOfThis || prefixOfParent)
 }
 
 // internEpochs returns a pointer to a value that equals e. Topics with a single epoch share one,

@@ -36,8 +36,12 @@ func (p *partition) offersDirect(topic string) bool {
 	if replica == n.cfg.ID {
 		return true // See acknowledgeDirectly.
 	}
-	return replica != "" && p.active.Term.Node != n.cfg.ID && p.shard.now >= n.directAfter &&
-		(len(p.edges) == 0 || p.shard.edges[topic] == nil)
+	return replica != "" && p.active.Term.Node != n.cfg.ID && p.shard.now >= n.directAfter && !p.hasEdge(topic)
+}
+
+// hasEdge reports whether this node is subscribed to a topic of the partition.
+func (p *partition) hasEdge(topic string) bool {
+	return len(p.edges) > 0 && p.shard.edges[topic] != nil
 }
 
 // repeatDirect sends a publish again if the replica's acknowledgement is overdue, because the link
@@ -75,7 +79,7 @@ func (p *partition) mayDelegate(topic string) bool {
 // acknowledgeDirectly acknowledges a record that this node has just accepted as the replica, if the
 // leader has asked for that and this node's edge does not need a LIVE. It reports whether it did.
 func (p *partition) acknowledgeDirectly(m *wire.Rep, delivered bool) bool {
-	if m.AckTo == "" || (!delivered && len(p.edges) > 0 && p.shard.edges[m.Topic] != nil) || !p.node.isMember(m.AckTo) {
+	if m.AckTo == "" || (!delivered && p.hasEdge(m.Topic)) || !p.node.isMember(m.AckTo) {
 		return false
 	}
 	p.acknowledge(m.AckTo, m.Topic, m.Record.ID, m.Record.Position, 2)

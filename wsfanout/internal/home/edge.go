@@ -92,7 +92,8 @@ func (n *Node) attach(id ClientID, topic string, c *client) {
 	}
 
 	e.expires = 0
-	e.clients[id], c.index = c, -1
+	e.clients[id] = c
+	c.index = -1
 	e.waiting = append(e.waiting, id)
 
 	switch e.state {
@@ -139,7 +140,9 @@ func (e *edge) subscribe() {
 	}
 
 	p.shard.requests++
-	e.state, e.term, e.request = subscribing, p.active.Term, p.shard.requests
+	e.state = subscribing
+	e.term = p.active.Term
+	e.request = p.shard.requests
 	e.primary = 0
 	e.replays = nil
 	e.replayLimit = 1
@@ -172,7 +175,8 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 		return
 	}
 
-	e.state, e.current = subscribed, m.Current
+	e.state = subscribed
+	e.current = m.Current
 	from := e.cur.Pos
 	first := !e.started
 
@@ -202,7 +206,8 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 		e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool { return id == e.primary })
 		e.answerClient(e.primary, c, &Answer{Kind: m.Answer, Reason: m.Reason, Start: m.Start, Records: m.Records})
 	}
-	if !first && len(e.joined) > 0 && (m.Answer != wire.Resumed || len(m.Records) > 0) {
+	missedSomething := m.Answer != wire.Resumed || len(m.Records) > 0
+	if !first && len(e.joined) > 0 && missedSomething {
 		d := &Deliver{Topic: e.topic, Records: slices.Clone(m.Records), Clients: e.joined}
 		if m.Answer != wire.Resumed {
 			d.Gap = &Gap{Reason: m.Reason, From: from, Start: m.Start}
@@ -323,7 +328,8 @@ func (e *edge) onReplay(m *wire.SubOK) {
 			e.repair()
 			return
 		}
-		records, end = slices.Concat(records, rest), e.cur.Pos
+		records = slices.Concat(records, rest)
+		end = e.cur.Pos
 	}
 	if end == e.cur.Pos {
 		e.extend(m.Start, records)
@@ -355,7 +361,8 @@ func (e *edge) extend(start Position, records []*Record) {
 
 // answerClient outputs a client's Answer and adds it to joined. The caller removes it from waiting.
 func (e *edge) answerClient(id ClientID, c *client, a *Answer) {
-	a.Client, a.Topic = id, e.topic
+	a.Client = id
+	a.Topic = e.topic
 	if e.partition.node.format >= wire.V4 { // The client may reconnect to any member (R32).
 		a.Current = e.current
 	}

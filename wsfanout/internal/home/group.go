@@ -27,7 +27,8 @@ func (n *Node) GroupByShard(messages []Message) {
 			if s == nil {
 				break
 			}
-			window[size], shards[size] = messages[size], uint8(s.index)
+			window[size] = messages[size]
+			shards[size] = uint8(s.index)
 			next[s.index+1]++
 		}
 

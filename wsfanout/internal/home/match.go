@@ -73,7 +73,15 @@ func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64) 
 // topic's first record, which is in epoch startEpoch. For that, e must lead to startEpoch by
 // verified transitions and must not precede the epoch of the forgotten record at the same offset.
 func (c *copyLog) matchesStart(l *topicLog, e, startEpoch Term) bool {
-	return c.verifiedPath(e, startEpoch) && (l.epochs.floor.IsZero() || (c.epochIndex(l.epochs.floor) >= 0 && c.epochIndex(l.epochs.floor) <= c.epochIndex(e)))
+	if !c.verifiedPath(e, startEpoch) {
+		return false
+	}
+	if l.epochs.floor.IsZero() {
+		return true
+	}
+
+	floor := c.epochIndex(l.epochs.floor)
+	return floor >= 0 && floor <= c.epochIndex(e)
 }
 
 // contains reports whether a committed record is in this log, even if it has been trimmed. Nothing

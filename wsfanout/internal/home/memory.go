@@ -173,8 +173,15 @@ func (p *partition) forgetIdle(before time.Duration, evict bool) time.Duration {
 	}
 
 	c.topics.remove(func(l *topicLog) bool {
-		if (l.lastUsed >= before && l.lastUsed >= oldest) || l.uncommitted > 0 || (l.count > 0 && l.keep.Millis != 0 && !evict) ||
-			(p.leader != nil && p.leader.edges[l.name] != nil) {
+		if l.lastUsed >= before && l.lastUsed >= oldest {
+			return false // It stays, and cannot change the result.
+		}
+
+		hasOwnRetention := l.count > 0 && l.keep.Millis != 0
+		if l.uncommitted > 0 || (hasOwnRetention && !evict) {
+			return false
+		}
+		if p.leader != nil && p.leader.edges[l.name] != nil {
 			return false
 		}
 
@@ -250,7 +257,8 @@ func (n *Node) evict() {
 			if s.next == 0 {
 				s.oldest = never
 			}
-			p, need := &n.partitions[s.next], u.total()-target
+			p := &n.partitions[s.next]
+			need := u.total() - target
 			change(p, func() { s.oldest = min(s.oldest, p.evict(c, s.horizon, need)) })
 			s.next = (s.next + 1) % len(n.partitions)
 			if s.next != 0 {

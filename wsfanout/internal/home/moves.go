@@ -125,7 +125,8 @@ func (p *partition) admitInstall() bool {
 	n := p.node
 	if p.replica != "" && p.wanted != p.term && n.installBytes >= n.cfg.InstallBytes {
 		if !p.installDeferred {
-			p.installDeferred, n.deferredInstalls = true, append(n.deferredInstalls, p)
+			p.installDeferred = true
+			n.deferredInstalls = append(n.deferredInstalls, p)
 		}
 		return false
 	}
@@ -149,7 +150,8 @@ func (n *Node) startDeferredInstall() bool {
 	}
 
 	p := n.deferredInstalls[i]
-	p.installDeferred, n.deferredInstalls = false, slices.Delete(n.deferredInstalls, i, i+1)
+	p.installDeferred = false
+	n.deferredInstalls = slices.Delete(n.deferredInstalls, i, i+1)
 	n.mayFetch = n.mayFetch || len(n.deferredInstalls) == 0
 
 	if p.role == preparing {

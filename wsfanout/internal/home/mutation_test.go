@@ -66,8 +66,8 @@ var mutations = []struct {
 		{"subscribe.go", " || m.Term != p.term {\n\t\tif m.Term", "{ if m.Term"},
 	}},
 	{"position of empty topics", "steady", 0, mutant.Patch{ // R16
-		{"subscribe.go", "wire.Fresh, c.position(l, l.committed())",
-			"wire.Fresh, c.position(l, l.committed()); if l.neverWritten() { resp.Start = Position{} }"},
+		{"subscribe.go", "resp.Start = c.position(l, l.committed())",
+			"resp.Start = c.position(l, l.committed()); if l.neverWritten() { resp.Start = Position{} }"},
 	}},
 	{"epoch compared", "splits", 0, mutant.Patch{ // R15
 		{"subscribe.go", "empty := m.Cursor.IsZero()",

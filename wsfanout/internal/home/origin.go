@@ -156,7 +156,8 @@ func (p *partition) repeatPublishes() {
 
 // removePublish removes the i-th pending publish.
 func (p *partition) removePublish(i int) {
-	s, pending := p.shard, p.publishes.all()[i]
+	s := p.shard
+	pending := p.publishes.all()[i]
 	p.publishes.remove(i)
 	if i < p.window.admitted {
 		p.window.admitted--

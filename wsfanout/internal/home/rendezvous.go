@@ -15,16 +15,21 @@ func rank(part int, nodes []string, hashes []uint64, self string) (first, second
 	var best, other uint64
 	for i, id := range nodes {
 		s := mix(hashes[i] ^ key)
-		if first == "" || s > best || (s == best && id > first) {
+		if outranks(id, s, first, best) {
 			first = id
 			best = s
 		}
-		if id != self && (second == "" || s > other || (s == other && id > second)) {
+		if id != self && outranks(id, s, second, other) {
 			second = id
 			other = s
 		}
 	}
 	return first, second
+}
+
+// outranks reports whether a node with a score beats the best one so far, which may be "".
+func outranks(id string, score uint64, best string, bestScore uint64) bool {
+	return best == "" || score > bestScore || (score == bestScore && id > best)
 }
 
 // rankBy is like rank, but uses an order that a test has set.

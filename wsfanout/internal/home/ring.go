@@ -133,7 +133,8 @@ func (l *topicLog) each(after, to uint64, fn func(r Record, arrived time.Duratio
 	}
 
 	// Find the chunk of the first record, searching from the newest one.
-	i, offset := len(l.chunks), l.last()
+	i := len(l.chunks)
+	offset := l.last()
 	for i > 0 && offset > after {
 		i--
 		offset -= uint64(l.chunks[i].count)
@@ -160,7 +161,8 @@ func (l *topicLog) after(offset, to uint64, now time.Duration) []*Record {
 		return nil
 	}
 
-	values, records := make([]Record, 0, to-offset), make([]*Record, 0, to-offset)
+	values := make([]Record, 0, to-offset)
+	records := make([]*Record, 0, to-offset)
 	l.each(offset, to, func(r Record, arrived time.Duration) {
 		r.Age = max(0, now-arrived)
 		values = append(values, r)
@@ -302,7 +304,9 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 		c := &l.chunks[empty]
 		if int(l.bytes)-c.bytes() >= size && l.count-c.count >= l.uncommitted {
 			// The whole chunk goes, so its records need not be loaded.
-			l.first, l.count, l.bytes = l.first+uint64(c.count), l.count-c.count, l.bytes-uint32(c.bytes())
+			l.first += uint64(c.count)
+			l.count -= c.count
+			l.bytes -= uint32(c.bytes())
 			empty++
 			continue
 		}
@@ -314,7 +318,8 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 		l.first++
 		l.count--
 		l.bytes -= uint32(n - recordHeader + recordOverhead)
-		c.data, c.count = c.data[n:], c.count-1
+		c.data = c.data[n:]
+		c.count--
 		if c.count == 0 {
 			empty++
 		}

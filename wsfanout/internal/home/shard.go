@@ -74,7 +74,9 @@ func (s *Shard) Reset() {
 	}
 	clear(o.Acks)
 	clear(o.Events)
-	o.Frames, o.Acks, o.Events = o.Frames[:0], o.Acks[:0], o.Events[:0]
+	o.Frames = o.Frames[:0]
+	o.Acks = o.Acks[:0]
+	o.Events = o.Events[:0]
 	s.pool.Reset()
 }
 
@@ -112,14 +114,19 @@ func (s *Shard) send(to string, bulk bool, m Message) {
 	f := s.frame(to, bulk)
 	if a, ok := m.(*wire.RepAck); ok && len(f.Messages) > 0 {
 		// Acknowledgements are cumulative, so a REPACK can replace the one before it.
-		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term &&
-			b.Acked == a.Acked {
+		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && mayMerge(a, b) {
 			b.Offset = a.Offset
 			b.Delivered = a.Delivered
 			return
 		}
 	}
 	f.Messages = append(f.Messages, m)
+}
+
+// mayMerge reports whether one REPACK can stand for a and b. Its Acked applies to all records that it
+// covers, so the two must agree on that.
+func mayMerge(a, b *wire.RepAck) bool {
+	return b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term && b.Acked == a.Acked
 }
 
 // frame returns the output's frame for a peer and lane, and adds one if there is none.

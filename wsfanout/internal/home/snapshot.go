@@ -73,8 +73,10 @@ func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 		// If not all records fit, each topic gets a share in proportion to its size. Uncommitted
 		// records are sent in any case.
 		if total > hot {
-			newest := max(from, min(l.committed(), l.before(l.last(), min(left, int(l.bytes)/(total/hot+1)))))
-			from, tail = newest, tail && newest == from
+			share := min(left, int(l.bytes)/(total/hot+1))
+			newest := max(from, min(l.committed(), l.before(l.last(), share)))
+			tail = tail && newest == from
+			from = newest
 		}
 
 		t = wire.Topic{

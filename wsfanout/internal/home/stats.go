@@ -34,7 +34,9 @@ func (n *Node) Stats() Stats {
 	s.Partitions = len(n.partitions)
 	s.Settled = n.Settled()
 	u := n.usage()
-	s.RingBytes, s.TopicBytes, s.IDBytes = u[forRecords], u[forTopics], u[forIDs]
+	s.RingBytes = u[forRecords]
+	s.TopicBytes = u[forTopics]
+	s.IDBytes = u[forIDs]
 	s.Publishing = n.countPublishes()
 
 	for i := range n.partitions {

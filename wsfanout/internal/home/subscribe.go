@@ -103,12 +103,15 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	l.lastUsed = p.shard.now
 	switch {
 	case empty:
-		resp.Answer, resp.Start = wire.Fresh, c.position(l, l.committed())
+		resp.Answer = wire.Fresh
+		resp.Start = c.position(l, l.committed())
 	case v == present:
 		resp.Answer = wire.Resumed
 		resp.Start = at
 	default:
-		resp.Answer, resp.Reason, resp.Start = wire.GapAnswer, ReasonEpoch, c.gapStart(l, &m.Cursor)
+		resp.Answer = wire.GapAnswer
+		resp.Start = c.gapStart(l, &m.Cursor)
+		resp.Reason = ReasonEpoch
 		if v == trimmed {
 			resp.Reason = ReasonRing
 		}

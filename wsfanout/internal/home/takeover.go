@@ -150,7 +150,9 @@ func (p *partition) activate() {
 	p.copy.commitAll()
 	p.releaseInstall()
 	p.shard.stats.Terms++
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(append(responders, n.members...)))) {
+
+	recipients := slices.Compact(slices.Sorted(slices.Values(append(responders, n.members...))))
+	for _, id := range recipients {
 		if id != n.cfg.ID {
 			p.send(id, &wire.Active{Header: p.header(), Term: p.term, Replica: p.replica})
 		}
@@ -214,9 +216,12 @@ func (p *partition) sendReturn() {
 	if outside && p.copy != nil {
 		// The leader tells the three kinds of ends apart by their order; see onReturn.
 		m.Tips = withTips(m.Tips, p.copy.unsureTips())
-		m.Unsure, m.Delegated = len(m.Tips)-len(r.tips), p.copy.delegated
+		m.Unsure = len(m.Tips) - len(r.tips)
+		m.Delegated = p.copy.delegated
+
 		m.Tips = withTips(m.Tips, p.copy.tips())
-		m.Own, m.CopyTerm = len(m.Tips)-len(r.tips)-m.Unsure, p.copy.term
+		m.Own = len(m.Tips) - len(r.tips) - m.Unsure
+		m.CopyTerm = p.copy.term
 		m.Length = p.copy.length
 	}
 

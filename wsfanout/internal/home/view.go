@@ -213,7 +213,8 @@ func (n *Node) updateMembers() {
 	var eligible []string
 	for _, id := range members {
 		f := n.fateOf(id)
-		if f != Draining && f != Joining && (id != n.cfg.ID || !n.draining) {
+		draining := f == Draining || (id == n.cfg.ID && n.draining)
+		if !draining && f != Joining {
 			eligible = append(eligible, id)
 		}
 	}

@@ -90,17 +90,22 @@ func (in *inbox) peerLocked(id string) *peer {
 
 // sendTo sends a packet to the inbox of a hub in the background. It may be lost.
 func (in *inbox) sendTo(id string, p packet) {
-	p.From, p.Version = in.ID, in.members.current.Load().Version
+	p.From = in.ID
+	p.Version = in.members.current.Load().Version
 	in.send(inboxTopic+id, p)
 }
 
 // transmit sends a peer's stream, with one packet in flight, until it is empty or the peer is gone.
 // It drops messages that are stuck for long, whose senders have given up on them.
 func (in *inbox) transmit(ctx context.Context, to string, p *peer) {
-	for tries, since := 0, time.Now(); ctx.Err() == nil; {
+	tries := 0
+	since := time.Now()
+	for ctx.Err() == nil {
 		limit := in.maxPayload()
 		in.mu.Lock()
-		s, acked, gone := &p.out, p.acked, !in.members.current.Load().has(to)
+		s := &p.out
+		acked := p.acked
+		gone := !in.members.current.Load().has(to)
 		if len(s.buf) == 0 {
 			s.buf = nil
 		} else if gone || time.Since(since) > 2*in.Timeout {
@@ -139,8 +144,11 @@ func (in *inbox) receive(e relay.Entry) {
 	delete(in.silent, k.From)
 	p := in.peerLocked(k.From)
 	p.version = k.Version
-	if s, n := &p.out, k.Offset-p.out.offset; k.Data == nil && k.Session == s.session && n > 0 && n <= int64(len(s.buf)) {
-		s.offset, s.buf = k.Offset, s.buf[n:]
+	s := &p.out
+	isResponse := k.Data == nil && k.Session == s.session
+	if n := k.Offset - s.offset; isResponse && n > 0 && n <= int64(len(s.buf)) {
+		s.offset = k.Offset
+		s.buf = s.buf[n:]
 		wake.Send(p.acked)
 	}
 	in.mu.Unlock()
@@ -167,7 +175,8 @@ func (in *inbox) accept(s *stream, k *packet) {
 
 	// A repeated packet may overlap the bytes that this hub has already.
 	if known := s.offset - k.Offset; k.Session == s.session && known >= 0 && known < int64(len(k.Data)) {
-		s.offset, s.buf = k.Offset+int64(len(k.Data)), append(s.buf, k.Data[known:]...)
+		s.offset = k.Offset + int64(len(k.Data))
+		s.buf = append(s.buf, k.Data[known:]...)
 	}
 
 	in.sendTo(k.From, packet{Session: s.session, Offset: s.offset})
@@ -185,14 +194,17 @@ func (in *inbox) accept(s *stream, k *packet) {
 // introduce pings the members of the list that this hub has entered, until they have that list. A
 // removed member may only be cut off, so it counts until its last read is too old for a roll call.
 func (in *inbox) introduce(ctx context.Context, l *list) {
-	m, unaware := in.members, slices.Clone(l.ids)
+	m := in.members
+	unaware := slices.Clone(l.ids)
 	began := time.Now()
 	poll(ctx, func() bool {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		unaware = slices.DeleteFunc(unaware, func(id string) bool {
-			return id == in.ID || in.peerLocked(id).version >= l.Version ||
-				(!m.current.Load().has(id) && time.Since(began) > maxOutage)
+			if id == in.ID || in.peerLocked(id).version >= l.Version {
+				return true
+			}
+			return !m.current.Load().has(id) && time.Since(began) > maxOutage
 		})
 		for _, id := range unaware {
 			in.sendTo(id, packet{Ping: true})

@@ -49,7 +49,8 @@ type notice struct {
 func (p *page) add(message []byte, limit int) bool {
 	size := p.size + len(message) + noticeOverhead
 	if size <= limit {
-		p.size, p.Notices = size, append(p.Notices, notice{Message: message, at: time.Now()})
+		p.size = size
+		p.Notices = append(p.Notices, notice{Message: message, at: time.Now()})
 	}
 	return size <= limit
 }
@@ -78,7 +79,9 @@ type journal struct {
 // Record passes a JSON message to all hubs, including those that are unreachable now. The returned
 // channel is closed when the broker has stored it.
 func (b *Bus) Record(message []byte) <-chan struct{} {
-	j, limit := &b.journal, b.env.maxPayload()
+	j := &b.journal
+	limit := b.env.maxPayload()
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if n := len(j.queue); n == 0 || !j.queue[n-1].add(message, limit) {
@@ -96,7 +99,9 @@ func (b *Bus) Record(message []byte) <-chan struct{} {
 
 // Broadcast passes a JSON message to all hubs. It may be lost.
 func (b *Bus) Broadcast(message []byte) {
-	j, limit := &b.journal, b.env.maxPayload()
+	j := &b.journal
+	limit := b.env.maxPayload()
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.broadcast == nil {
@@ -254,7 +259,8 @@ func (j *journal) watch(ctx context.Context) {
 
 // verify handles the entries that this hub lacks, and finds out whether any are gone.
 func (j *journal) verify(ctx context.Context) error {
-	check, last := j.checks.Load(), j.last.Load()
+	check := j.checks.Load()
+	last := j.last.Load()
 	began := time.Now()
 	roll := j.members.current.Load()
 	j.lost = j.rollCall.refuted(roll) || j.lost
@@ -288,7 +294,9 @@ func (j *journal) verify(ctx context.Context) error {
 	j.lost = j.lost || (len(l.Entries) == 0 && discarded)
 	for _, e := range l.Entries {
 		after, complete := j.handle(e)
-		j.lost = j.lost || !complete || (after == 0 && discarded) || (after != 0 && after != last)
+		mayFollowDiscarded := after == 0 && discarded
+		followsHole := after != 0 && after != last
+		j.lost = j.lost || !complete || mayFollowDiscarded || followsHole
 		last = e.Number
 	}
 

@@ -123,7 +123,8 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	}
 
 	// Lists that went unread with the previous store count as a change.
-	unread := lineage.Reported && log.ID != m.store && (lineage.Previous != m.store || lineage.Newest > m.newest)
+	newStore := lineage.Reported && log.ID != m.store
+	unread := newStore && (lineage.Previous != m.store || lineage.Newest > m.newest)
 	m.store = log.ID
 	m.newest = log.Newest
 

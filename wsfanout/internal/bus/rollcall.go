@@ -91,7 +91,9 @@ func (r *rollCall) awaitKnown(ctx context.Context) {
 	defer cancel()
 	m := r.journal.members
 	// The refresh joins again if this hub has been removed.
-	_ = r.retry(ctx, m.refresh) && poll(ctx, func() bool { return m.known.Load() >= m.joined.Load() })
+	if r.retry(ctx, m.refresh) {
+		poll(ctx, func() bool { return m.known.Load() >= m.joined.Load() })
+	}
 }
 
 // run takes part in the roll call for a new store, and reports whether the proof holds.
@@ -104,12 +106,22 @@ func (r *rollCall) run(ctx context.Context, store string) bool {
 
 	ctx, cancel := context.WithTimeout(ctx, rollCallTimeout)
 	defer cancel()
-	m := r.journal.members
-	return time.Since(r.readAt) < maxOutage && poll(ctx, func() bool {
+	if time.Since(r.readAt) >= maxOutage {
+		return false
+	}
+
+	allResponded := func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return !slices.ContainsFunc(r.roll.ids, func(id string) bool { return !r.responded[response{id, store, r.roll.Version}] })
-	}) && r.retry(ctx, m.refresh) && m.current.Load() == r.roll && time.Since(r.readAt) < recentTTL
+	}
+	if !poll(ctx, allResponded) {
+		return false
+	}
+
+	// The members must not have changed since the last read, and their pages must still be recent.
+	m := r.journal.members
+	return r.retry(ctx, m.refresh) && m.current.Load() == r.roll && time.Since(r.readAt) < recentTTL
 }
 
 // refuted reports once that a hub of 0.1.2 has appeared since the last proof.
@@ -131,7 +143,9 @@ func (r *rollCall) respond(ctx context.Context, store string) {
 			copies = append(copies, &page{})
 		}
 		c := copies[len(copies)-1]
-		c.Notices, c.size, c.Lost = append(c.Notices, p.Notices...), c.size+p.size, c.Lost || p.Lost
+		c.Notices = append(c.Notices, p.Notices...)
+		c.size += p.size
+		c.Lost = c.Lost || p.Lost
 	}
 	r.mu.Unlock()
 

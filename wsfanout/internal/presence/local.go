@@ -56,7 +56,11 @@ func (t *Tracker) Leave(now time.Time, topic, user string) {
 	if _, conns := TopicOf(topic); conns { // A connection does not come back.
 		delete(l.sockets, user)
 		t.report(now, l, Users{Topic: topic, Leave: []string{user}})
-	} else if l.sockets[user]--; l.sockets[user] == 0 {
+		return
+	}
+
+	l.sockets[user]--
+	if l.sockets[user] == 0 {
 		l.departed[user] = now
 		t.departures = append(t.departures, departure{topic, user, now})
 	}
@@ -171,7 +175,8 @@ func (t *Tracker) applyRoster(now time.Time, u *Users) {
 	l.known = &rosterCopy{users, len(users)}
 	change := Users{Topic: u.Topic, Count: len(users)}
 	if named {
-		change.Join, change.Leave = users.without(old.users), old.users.without(users)
+		change.Join = users.without(old.users)
+		change.Leave = old.users.without(users)
 	} else {
 		change.Join = users.sorted()
 		change.All = true

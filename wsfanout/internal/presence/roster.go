@@ -71,7 +71,8 @@ func (t *Tracker) applyReport(now time.Time, from string, u *Users) {
 	t.touch(r)
 	t.renew(now, r, t.leader(u.Topic))
 	if r.nodes[from] == nil {
-		r.nodes[from], r.needAll[from] = set{}, true
+		r.nodes[from] = set{}
+		r.needAll[from] = true
 	}
 
 	if u.All {
@@ -208,7 +209,8 @@ func (t *Tracker) announce(now time.Time, r *roster) {
 	for user, since := range r.missing {
 		if now.Sub(since) >= t.Delay {
 			delete(r.missing, user)
-			r.leave[user], r.changed = true, true
+			r.leave[user] = true
+			r.changed = true
 		}
 	}
 
@@ -220,11 +222,14 @@ func (t *Tracker) announce(now time.Time, r *roster) {
 	}
 
 	large := len(r.count) > t.maxNames
-	if len(r.needAll) == 0 && (!r.changed || (large && now.Sub(r.announcedAt) < countInterval)) {
+	tooSoon := large && now.Sub(r.announcedAt) < countInterval
+	if len(r.needAll) == 0 && (!r.changed || tooSoon) {
 		return
 	}
 
-	needAll, join, leave := r.needAll, r.join.sorted(), r.leave.sorted()
+	needAll := r.needAll
+	join := r.join.sorted()
+	leave := r.leave.sorted()
 	r.needAll = set{}
 	r.join = set{}
 	r.leave = set{}
@@ -236,7 +241,8 @@ func (t *Tracker) announce(now time.Time, r *roster) {
 		switch {
 		case large:
 		case needAll[node]:
-			u.All, u.Join = true, slices.Sorted(maps.Keys(r.count))
+			u.All = true
+			u.Join = slices.Sorted(maps.Keys(r.count))
 			u.Join = slices.AppendSeq(u.Join, maps.Keys(r.missing))
 		case len(join)+len(leave) == 0:
 			continue

@@ -25,7 +25,8 @@ func (s samples) add(topic string) {
 func (s samples) refresh(leader func(topic string) cursor.Term) (changed bool) {
 	for p, old := range s {
 		if term := leader(old.topic); term != old.term {
-			s[p], changed = sample{old.topic, term}, true
+			s[p] = sample{old.topic, term}
+			changed = true
 		}
 	}
 	return changed

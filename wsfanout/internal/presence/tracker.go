@@ -115,7 +115,9 @@ func (t *Tracker) send(to string, m Message) { t.out.Sends = append(t.out.Sends,
 func (t *Tracker) SetView(now time.Time, self string, alive []string) {
 	before := t.view
 	t.rescan = true
-	t.self, t.view, t.scanUntil = self, make(map[string]bool, len(alive)), now.Add(t.Delay)
+	t.self = self
+	t.view = make(map[string]bool, len(alive))
+	t.scanUntil = now.Add(t.Delay)
 
 	for _, node := range alive {
 		t.view[node] = true

@@ -32,6 +32,7 @@ func (t table) setAside(ctx context.Context, keys []rowKey, reasons map[rowKey]e
 		fmt.Fprintf(&texts, ` WHEN %d THEN ?`, k.id)
 		args = append(args, failureText(reasons[k]))
 	}
+
 	if !t.current.Load() {
 		return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=CASE id%s END WHERE %s`, t.byID, &states, unsent(keys)))
 	}
@@ -51,12 +52,14 @@ func (t table) retryTooLarge(ctx context.Context) error {
 	if t.current.Load() {
 		set += `, failure=NULL`
 	}
+
 	for after := "0"; ; {
 		ids, err := t.ids(ctx, fmt.Sprintf(`SELECT id FROM %s WHERE sent_at>=%[2]d AND sent_at<=%[2]d AND id>%s
 			ORDER BY sent_at, id LIMIT %d`, t.using("nines_outbox_sent"), asideTooLarge, after, batchSize))
 		if err != nil || len(ids) == 0 {
 			return err
 		}
+
 		err = t.exec(ctx, fmt.Sprintf(`UPDATE %s SET %s WHERE sent_at=%d AND id IN (%s)`,
 			t.byID, set, asideTooLarge, strings.Join(ids, ",")))
 		if err != nil || len(ids) < batchSize {
@@ -76,6 +79,7 @@ func (e asideError) Error() string {
 	return fmt.Sprintf("row %d of topic %.255q: %s", e.id, e.topic, cmp.Or(e.failure, "the reason is not stored"))
 }
 
+// Is makes the error of a row that was too large match wsfanout.ErrTooLarge.
 func (e asideError) Is(target error) bool {
 	return target == wsfanout.ErrTooLarge && e.state == asideTooLarge
 }
@@ -86,6 +90,7 @@ func (t table) firstAside(ctx context.Context) (reasons []error, err error) {
 	if t.current.Load() {
 		failure = `COALESCE(failure,'')`
 	}
+
 	q := `SELECT id, sent_at, topic, ` + failure + ` FROM ` + t.using("nines_outbox_sent") +
 		` WHERE sent_at<0 ORDER BY sent_at, id LIMIT 10`
 	err = t.query(ctx, q, nil, func(rows *sql.Rows) (bool, error) {
@@ -103,13 +108,16 @@ type sizeCheck struct {
 	maxData int // the most data that the hub accepted when the outbox was opened
 }
 
+// newSizeCheck finds the hub's limit by validating messages of several sizes.
 func newSizeCheck(hub *wsfanout.Hub) sizeCheck {
 	c := sizeCheck{hub: hub}
 	data := make([]byte, 2*pageBytes)
+
 	// The hub copies each message that it accepts, so its default limit is tried before a search.
 	if usual := 1 << 20; c.accepts(data[:usual]) && !c.accepts(data[:usual+1]) {
 		return sizeCheck{hub, usual}
 	}
+
 	for c.accepts(data) {
 		data = make([]byte, 2*len(data))
 	}
@@ -117,8 +125,10 @@ func newSizeCheck(hub *wsfanout.Hub) sizeCheck {
 	return c
 }
 
+// accepts reports whether the hub would publish a message with the data.
 func (c sizeCheck) accepts(data []byte) bool { return c.hub.ValidateMessage("size", data, nil) == nil }
 
+// check returns an error if a row is certainly too large, judging by its sizes alone.
 func (c sizeCheck) check(r row) error {
 	// Options may exceed the limit of data by 64 KiB, and JSON takes at most six bytes for one.
 	if max(r.dataSize, (r.size-r.dataSize)/8-64<<10) > c.maxData {

@@ -20,6 +20,7 @@ const (
 	maxExpected = 4 * batchSize
 )
 
+// A message identifies a message of Publish, whose row ID is not known.
 type message struct{ topic, id string }
 
 // A commitTracker holds the messages that this process has written and not relayed yet.
@@ -41,6 +42,8 @@ func (c *commitTracker) expect(tx Tx, m message) {
 	if full {
 		return
 	}
+
+	// If the start of the commit cannot be observed, polling begins now.
 	if open := lifetimeOf(tx); open != nil {
 		context.AfterFunc(open, func() { c.begin(m) })
 	} else {
@@ -48,6 +51,7 @@ func (c *commitTracker) expect(tx Tx, m message) {
 	}
 }
 
+// begin notes that the transaction of a message has begun to end, and wakes followCommits.
 func (c *commitTracker) begin(m message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,6 +61,7 @@ func (c *commitTracker) begin(m message) {
 	}
 }
 
+// forget stops following a message, because it has been relayed.
 func (c *commitTracker) forget(m message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,6 +83,7 @@ func (c *commitTracker) due(maxAge time.Duration) (topics []string, age time.Dur
 			delete(c.expected, m)
 		}
 	}
+
 	slices.Sort(topics)
 	return slices.Compact(topics), age
 }
@@ -86,6 +92,7 @@ func (c *commitTracker) due(maxAge time.Duration) (topics []string, age time.Dur
 // *sql.Tx nor a struct with one in its field Tx. database/sql has no accessor for that context. It
 // is only a hint for when to poll.
 func lifetimeOf(tx any) context.Context {
+	// Unwrap a few levels of structs such as sqlx.Tx.
 	for range 4 {
 		v := reflect.Indirect(reflect.ValueOf(tx))
 		if v.Kind() != reflect.Struct {
@@ -94,6 +101,7 @@ func lifetimeOf(tx any) context.Context {
 		if _, ok := tx.(*sql.Tx); ok {
 			return privateContext(v)
 		}
+
 		field, ok := v.Type().FieldByName("Tx")
 		if !ok || !field.IsExported() {
 			return nil
@@ -124,20 +132,24 @@ func (o *Outbox) followCommits(ctx context.Context) {
 		var pause <-chan time.Time
 		if topics, age := o.commits.due(o.cfg.Poll); len(topics) > 0 {
 			p := newPass(o, topics)
-			p.skipsBacklogs = o.contest.standing.Load()
+			p.skipsBacklogs = o.contest.standingBy.Load()
 			more, _, err := p.step(ctx)
 			if more {
+				// poll takes the backlog over, so the commits that have begun need no more following.
 				wake.Send(o.backlog)
 				o.commits.due(0)
 			}
+
 			if o.unrecorded() >= batchSize/8 { // Each poll reads those rows again.
 				_ = o.record(ctx)
 			}
+
 			if err == nil && age < eagerTime && polls < eagerPolls {
 				continue
 			}
 			pause = time.After(max(age, eagerTime) / 3)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-o.commits.begun:

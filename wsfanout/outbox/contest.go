@@ -14,10 +14,10 @@ import (
 // recorded its batch first. Its poll then stands by for as long as the backlog shrinks. This only
 // saves work: order and once-only delivery hold however many processes relay.
 type contest struct {
-	turn     chan struct{} // holds a token while a pass of this process relays a batch of a backlog
-	ahead    chan struct{} // such a pass was not outrun
-	lost     atomic.Int64  // rows that this process has relayed, and another has recorded first
-	standing atomic.Bool   // the poll stands by
+	permit     chan struct{} // holds a token while a pass of this process relays a batch of a backlog
+	ahead      chan struct{} // such a pass was not outrun
+	lost       atomic.Int64  // rows that this process has relayed, and another has recorded first
+	standingBy atomic.Bool   // the poll stands by
 }
 
 const (
@@ -26,11 +26,11 @@ const (
 	minStandstill = time.Second
 )
 
-// awaitTurn puts a token into turn, and reports whether it did. Turns only save work, so it gives up
-// after a second. The holder may be waiting for another pool, or for a topic that fails.
-func awaitTurn(ctx context.Context, turn chan<- struct{}) bool {
+// acquirePermit puts a token into permit, and reports whether it did. Permits only save work, so it
+// gives up after a second. The holder may be waiting for another pool, or for a topic that fails.
+func acquirePermit(ctx context.Context, permit chan<- struct{}) bool {
 	select {
-	case turn <- struct{}{}:
+	case permit <- struct{}{}:
 		return true
 	case <-ctx.Done():
 	case <-time.After(time.Second):
@@ -38,11 +38,12 @@ func awaitTurn(ctx context.Context, turn chan<- struct{}) bool {
 	return false
 }
 
-// step relays a batch. If there is more, it records the batch and reports whether it was outrun.
+// step relays a batch. If there is more, it records the batch and reports whether it was outrun,
+// which means that others had recorded more than three quarters of the rows.
 func (p *relayPass) step(ctx context.Context) (more, outrun bool, err error) {
 	c := &p.o.contest
-	if p.turns.backlog && awaitTurn(ctx, c.turn) {
-		defer func() { <-c.turn }()
+	if p.scheduler.backlog && acquirePermit(ctx, c.permit) {
+		defer func() { <-c.permit }()
 	}
 
 	lostBefore := c.lost.Load()
@@ -54,7 +55,7 @@ func (p *relayPass) step(ctx context.Context) (more, outrun bool, err error) {
 	}
 
 	outrun = c.lost.Load()-lostBefore > int64(p.chosen)*3/4
-	if !outrun && c.standing.Load() {
+	if !outrun && c.standingBy.Load() {
 		wake.Send(c.ahead) // This pass may serve only some topics, while all polls stand by.
 	}
 	return true, outrun, nil
@@ -63,8 +64,8 @@ func (p *relayPass) step(ctx context.Context) (more, outrun bool, err error) {
 // standBy waits while other processes relay the rows that exist now. batchTime is what this process
 // has needed for a batch. The wait is bounded, because the others may be unable to serve some topics.
 func (o *Outbox) standBy(ctx context.Context, batchTime time.Duration) {
-	o.contest.standing.Store(true)
-	defer o.contest.standing.Store(false)
+	o.contest.standingBy.Store(true)
+	defer o.contest.standingBy.Store(false)
 
 	// An error ends the wait, and the next batch reports it.
 	ctx, cancel := context.WithTimeout(ctx, rescanInterval+o.timeouts.step)

@@ -11,11 +11,12 @@ import (
 const (
 	quickCount = 250     // rows that are counted every second
 	fullCount  = 100_000 // rows that are ever counted
-	// countRest is how long a larger count is reused, for each of its rows.
-	countRest = time.Millisecond / 2
+	// reusePerRow is how long a larger count is reused, for each of its rows.
+	reusePerRow = time.Millisecond / 2
 )
 
-// A tally paces a count, so that its cost for each second does not grow with the rows.
+// A tally limits how often a count is repeated, so that its cost for each second does not grow with
+// the rows.
 type tally struct {
 	rows  int
 	until time.Time // when rows must be counted again
@@ -27,29 +28,29 @@ func (t *tally) complete(quick int, count func() (int, error)) int {
 	if quick < quickCount {
 		*t = tally{}
 	} else if !time.Now().Before(t.until) {
-		rest := fullCount * countRest
+		reuse := fullCount * reusePerRow
 		if rows, err := count(); err == nil {
 			t.rows = rows
-			rest = time.Duration(rows) * countRest
+			reuse = time.Duration(rows) * reusePerRow
 		}
-		t.until = time.Now().Add(rest)
+		t.until = time.Now().Add(reuse)
 	}
 	return max(t.rows, quick)
 }
 
 // measureLoop calls measure every second. A count that finds nothing is slow if it has passed over
 // the rows of an import that has not committed, and the counts of many nodes would starve that
-// import. A node therefore rests after such a count, provided that an older member polls.
+// import. A node therefore pauses longer after such a count, provided that an older member polls.
 func (o *Outbox) measureLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		o.measure(ctx)
 
-		rest := time.Second
+		pause := time.Second
 		if o.Stats().Backlog == 0 && o.duty.Covered("") {
-			rest = min(max(rest, 20*time.Since(began)), rescanInterval)
+			pause = min(max(pause, 20*time.Since(began)), rescanInterval)
 		}
-		_ = backoff.Sleep(ctx, rest)
+		_ = backoff.Sleep(ctx, pause)
 	}
 }
 

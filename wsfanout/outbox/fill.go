@@ -17,6 +17,7 @@ import (
 )
 
 const (
+	// A gap that lacks more than this stays unfilled.
 	maxFillRows  = 10_000
 	maxFillBytes = 8 << 20
 	// clockSkew is the tolerated difference between the clocks of two nodes. A client that never
@@ -24,6 +25,7 @@ const (
 	clockSkew = 2 * time.Second
 )
 
+// unfilled returns an error that leaves a gap unfilled for a reason.
 func unfilled(reason string) error { return fmt.Errorf("%w: %s", wsfanout.ErrUnfilled, reason) }
 
 // FillGap returns the messages that a client has missed, or an error that wraps
@@ -50,6 +52,8 @@ type missedRows struct {
 	records []*wire.Record // for a slow reader's page, instead of the other fields
 }
 
+// fill reads the rows of a gap, or shares another client's reading, and returns those that are
+// meant for this client.
 func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
 	switch {
 	case o.cfg.Topics != nil && !o.cfg.Topics(gap.Topic):
@@ -59,6 +63,7 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 	case gap.After == "" && gap.Since.IsZero():
 		return nil, unfilled("the client's starting point is unknown")
 	}
+
 	// Clients that subscribed within the same second share a reading from the start of that second.
 	common := wsfanout.Gap{Topic: gap.Topic, After: gap.After, Position: gap.Position}
 	if gap.After == "" {
@@ -69,6 +74,7 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 		if err := o.relayForFill(ctx, common); err != nil {
 			return m, err
 		}
+
 		if gap.After == "" {
 			age := time.Since(common.Since) + clockSkew
 			if m.since, err = o.table.clock(ctx); err != nil {
@@ -82,6 +88,8 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 	if err != nil {
 		return nil, err
 	}
+
+	// The shared reading began earlier than this client's gap, so the loop below drops the rest.
 	if gap.After == "" {
 		missed.since += gap.Since.Sub(common.Since).Microseconds()
 	}
@@ -90,7 +98,7 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 		switch {
 		case r.invalid != nil:
 			return nil, unfilled(fmt.Sprintf("row %d: %v", r.id, r.invalid))
-		case r.sentAt < missed.since:
+		case r.sentAt < missed.since: // from before the client subscribed
 		case slices.Contains(r.opts.ExceptUsers, gap.Identity.User), slices.Contains(r.opts.ExceptConns, gap.ConnID):
 		default:
 			messages = append(messages,
@@ -223,10 +231,12 @@ func (o *Outbox) checkNotReused(ctx context.Context, gap wsfanout.Gap, last *row
 		where = where + ` AND epoch=? AND seq>?`
 		args = append(args, at.Epoch, int64(at.Offset))
 	}
+
 	between, err := o.table.first(ctx, where, args...)
 	if err != nil || between == nil {
 		return err
 	}
+
 	// Rows expire in order, so the client's row has not if an earlier one is left.
 	kept, err := o.table.first(ctx, `topic=? AND sent_at>0 AND epoch=? AND seq<=?`, topic, at.Epoch, int64(at.Offset))
 	if err == nil && kept == nil {

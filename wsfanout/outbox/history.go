@@ -14,18 +14,21 @@ import (
 // application.
 const maxHistoryReads = 4
 
-// history is the hub's archive.Reader.
+// history is the hub's archive.Reader. It lists the rows without their payloads first, so that it
+// reads only those that fit the page.
 func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Page, err error) {
 	if o.cfg.Topics != nil && !o.cfg.Topics(q.Topic) {
 		return page, nil
 	}
+
 	select {
 	case o.readers <- struct{}{}:
 		defer func() { <-o.readers }()
 	case <-ctx.Done():
 		return page, fmt.Errorf("outbox: history: waiting for other reads: %w", ctx.Err())
 	}
-	rows, found, err := o.table.beside(ctx, q)
+
+	rows, found, err := o.table.listBeside(ctx, q)
 	if err != nil {
 		return page, fmt.Errorf("outbox: history: %w", err)
 	}
@@ -33,6 +36,7 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	if q.Back {
 		slices.Reverse(rows)
 	}
+
 	var keys []rowKey
 	size := 0
 	for _, r := range rows {
@@ -47,6 +51,7 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	if len(keys) == 0 {
 		return page, nil
 	}
+
 	rows, err = o.table.scanBulk(ctx, `SELECT `+columns(anySize)+` FROM `+o.table.byID+` WHERE `+hasKey(keys)+
 		` ORDER BY sent_at, id`)
 	if err != nil {
@@ -63,14 +68,15 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 			})
 		}
 	}
+
 	page.More = page.More && len(page.Messages) > 0 // The rows may have expired meanwhile.
 	return page, nil
 }
 
-// beside lists the sent rows next to q.From, without payloads and in the order in which they were
+// listBeside lists the sent rows next to q.From, without payloads and in the order in which they were
 // recorded. That order differs a little from the log's, so it lists a batch more than q.Limit. It
 // also reports whether a row has the position itself.
-func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found bool, err error) {
+func (t table) listBeside(ctx context.Context, q archive.Query) (rows []row, found bool, err error) {
 	sent := `topic=` + t.literal(q.Topic) + ` AND sent_at>0`
 	where := sent
 	order := ` ORDER BY sent_at, id`
@@ -79,6 +85,7 @@ func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found b
 		order = ` ORDER BY sent_at DESC, id DESC`
 		side = "<"
 	}
+
 	var args []any
 	if q.From.Epoch != "" {
 		// Time orders the epochs. One without rows is the current one, which follows all others.
@@ -95,6 +102,7 @@ func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found b
 		if err != nil {
 			return nil, false, err
 		}
+
 		if near == nil {
 			where = where + ` AND epoch<>?`
 			args = args[:1]
@@ -104,6 +112,7 @@ func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found b
 			args = append(args, q.From.Epoch)
 		}
 	}
+
 	rows, err = t.read(ctx, where+order, q.Limit+batchSize, 0, args...)
 	if q.Back {
 		slices.Reverse(rows)

@@ -18,6 +18,7 @@ func (o *Outbox) Inspect() inspect.Part {
 	}
 }
 
+// A backlogRow is a pending row as the console shows it.
 type backlogRow struct {
 	ID    int64   `json:"id"`
 	Topic string  `json:"topic"`
@@ -32,6 +33,7 @@ func (t table) listBacklog(ctx context.Context, r inspect.Request) (page inspect
 			return page, fmt.Errorf("the position %.40q is not from this list: start at its first page", r.After)
 		}
 	}
+
 	q := fmt.Sprintf(`SELECT id, topic, %s-created_at FROM %s AND id>%d ORDER BY sent_at, id LIMIT %d`,
 		t.now, t.allPending(), after, r.Limit+1)
 	err = t.query(ctx, q, nil, func(rows *sql.Rows) (bool, error) {

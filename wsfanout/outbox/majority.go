@@ -15,8 +15,8 @@ const (
 	// A node in the minority polls a pending row this often and this many times before it concludes
 	// that no other node relays. It counts polls instead of time, so that a stalled database cannot
 	// lead to that conclusion.
-	yieldInterval = 50 * time.Millisecond
-	yieldPolls    = 60
+	minorityInterval = 50 * time.Millisecond
+	minorityPolls    = 60
 	// forgetAfter is how long a node in the majority keeps counting a failed member.
 	forgetAfter = time.Minute
 )
@@ -40,11 +40,13 @@ type servingRule interface {
 }
 
 // minority reports whether this node must leave the rows to others. wait means that it must not
-// take over even if they relay nothing: it yields, or they may be waiting for a suspected member.
+// take over even if they relay nothing: it has stopped serving, or they may be waiting for a
+// suspected member.
 func (s *majorityTracker) minority() (minority, wait bool) {
 	if s.transport == nil {
 		return false, false
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rule, hasRule := s.transport.(servingRule)
@@ -61,6 +63,7 @@ func (s *majorityTracker) minority() (minority, wait bool) {
 		s.survivor = false
 		return false, false
 	}
+
 	suspect := func(id string) bool { return s.transport.Fate(id) == "suspect" }
 	return !s.survivor, slices.ContainsFunc(s.transport.Alive(), suspect)
 }
@@ -72,7 +75,7 @@ func (s *majorityTracker) outnumberedLocked() bool {
 	now := time.Now()
 	reachable := 0
 	for _, id := range alive {
-		if _, ok := s.known[id]; !ok { // a new member may replace a failed one
+		if _, ok := s.known[id]; !ok { // A new member may replace a failed one.
 			maps.DeleteFunc(s.known, func(id string, _ time.Time) bool { return !slices.Contains(alive, id) })
 		}
 		if s.transport.Fate(id) != "suspect" {
@@ -80,9 +83,11 @@ func (s *majorityTracker) outnumberedLocked() bool {
 		}
 		s.known[id] = now
 	}
+
 	maps.DeleteFunc(s.known, func(id string, seen time.Time) bool {
 		return !seen.Equal(now) && s.transport.Fate(id) == "left"
 	})
+
 	if alive != nil && 2*reachable < len(s.known) {
 		return true
 	}
@@ -95,6 +100,7 @@ func (s *majorityTracker) outnumberedLocked() bool {
 func (o *Outbox) pending(ctx context.Context, l listing) (rows []row, partial bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
+
 	var oldest rowKey
 	var newest int64
 	for polls := 0; ; {
@@ -103,23 +109,25 @@ func (o *Outbox) pending(ctx context.Context, l listing) (rows []row, partial bo
 		if err != nil || len(rows) == 0 || !minority {
 			return rows, partial, err
 		}
+
 		if newest == 0 {
 			newest = rows[len(rows)-1].id
 		}
 		switch {
-		case rows[0].id > newest:
+		case rows[0].id > newest: // The others have relayed all rows that were pending at first.
 			return nil, false, nil
-		case rows[0].rowKey != oldest || wait:
+		case rows[0].rowKey != oldest || wait: // The others make progress, or may yet.
 			oldest = rows[0].rowKey
 			polls = 0
-		case polls == yieldPolls:
+		case polls == minorityPolls: // No other node relays.
 			o.majority.mu.Lock()
 			o.majority.survivor = true
 			o.majority.mu.Unlock()
 			return rows, partial, nil
 		}
+
 		polls++
-		if err := backoff.Sleep(ctx, yieldInterval); err != nil {
+		if err := backoff.Sleep(ctx, minorityInterval); err != nil {
 			return nil, false, err
 		}
 	}

@@ -67,8 +67,8 @@ type Outbox struct {
 	rivals    rivalWatch
 	commits   commitTracker
 	sizes     sizeCheck
-	reads     sharedReads
-	pages     sharedReads
+	reads     sharedReads // of the rows of gaps
+	pages     sharedReads // of the pages of slow readers
 	contest   contest
 	life      lifecycle.Life
 	recording chan struct{} // holds a token during record, so that a process does not race itself
@@ -111,6 +111,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	case cfg.Poll < 10*time.Millisecond:
 		return nil, fmt.Errorf("outbox: Config.Poll is %v: use at least 10ms", cfg.Poll)
 	}
+
 	t, err := openTable(ctx, cfg.DB)
 	if err != nil {
 		return nil, fmt.Errorf("outbox: open: %w", err)
@@ -119,6 +120,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	if err != nil {
 		return nil, fmt.Errorf("outbox: open: %w", err)
 	}
+
 	o := &Outbox{
 		cfg:       cfg,
 		timeouts:  defaultTimeouts,
@@ -134,15 +136,17 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 		reads:     sharedReads{reads: map[gapKey]*gapRead{}},
 		pages:     sharedReads{reads: map[gapKey]*gapRead{}},
 		recording: make(chan struct{}, 1),
-		contest:   contest{turn: make(chan struct{}, 1), ahead: make(chan struct{}, 1)},
+		contest:   contest{permit: make(chan struct{}, 1), ahead: make(chan struct{}, 1)},
 		acked:     map[rowKey]wsfanout.Position{},
 		refused:   map[rowKey]error{},
 	}
+
 	o.watermark.table = t
 	o.duty = duty.Unshared{}
 	if sharesPolls {
 		o.duty = duty.Of(cfg.Hub.Transport(), cfg.DB, "outbox")
 	}
+
 	cfg.Hub.SetDefaultFillGap(o.FillGap)
 	archive.AttachPages(cfg.Hub, o.nextPage)
 	if cfg.History {
@@ -170,17 +174,20 @@ func (o *Outbox) Publish(
 	case r.opts.ID == "":
 		r.opts.ID = rand.Text()
 	}
+
 	if err := o.cfg.Hub.ValidateMessage(topic, data, &r.opts); err != nil {
 		return err
 	}
 	if err := o.table.insert(ctx, tx, r); err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.running {
 		o.commits.expect(tx, message{topic, r.opts.ID})
 	}
+	// A process without Run relies on others to relay, and is warned if none does.
 	if !o.running && !o.watching {
 		o.watching = true
 		time.AfterFunc(20*o.cfg.Poll, o.warnIfUnrelayed)
@@ -196,12 +203,14 @@ func (o *Outbox) Publish(
 func (o *Outbox) Flush(ctx context.Context, topics ...string) error {
 	p := newPass(o, topics)
 	err := errors.Join(p.run(ctx), p.refusal)
+
 	o.mu.Lock()
 	running := o.running
 	o.mu.Unlock()
 	if !running {
 		err = errors.Join(err, o.record(ctx))
 	}
+
 	if err != nil {
 		return fmt.Errorf("outbox: flush: %w", err)
 	}

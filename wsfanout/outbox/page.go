@@ -36,6 +36,7 @@ func (o *Outbox) nextPage(ctx context.Context, topic string, after cursor.Positi
 	return page.records, err
 }
 
+// readPage returns the records that directly follow a position, or errNotStored.
 func (o *Outbox) readPage(ctx context.Context, topic string, at wsfanout.Position, lastID string) ([]*wire.Record, error) {
 	rows, err := o.table.following(ctx, topic, at, lastID)
 	if err == nil && len(rows) == 0 {
@@ -45,6 +46,7 @@ func (o *Outbox) readPage(ctx context.Context, topic string, at wsfanout.Positio
 			rows, err = o.table.following(ctx, topic, at, lastID)
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -149,6 +151,7 @@ func (t table) pageFrom(ctx context.Context, start *row, after uint64) ([]row, e
 	return unbroken(rows, after), err
 }
 
+// pageQuery returns the query of pageFrom.
 func (t table) pageQuery(start *row, after uint64) string {
 	// Pages end at multiples of batchSize, so that readers meet. MySQL reads a value to measure it,
 	// so the list must not be much longer than the page.

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// bulkBytes is the size from which the relays of one process take turns with their pages. Polls,
+// bulkBytes is the size from which the passes of one process relay only one page at a time. Polls,
 // flushes and gap fills would otherwise share a slow link to read the same rows.
 const bulkBytes = pageBytes / 4
 
@@ -18,10 +18,10 @@ const bulkBytes = pageBytes / 4
 // once: a snapshot that contains a row also contains every unsent row that committed before it, and
 // each pass publishes a topic's rows in order. A topic that fails does not hold up the others.
 type relayPass struct {
-	o     *Outbox
-	turns scheduler
+	o         *Outbox
+	scheduler scheduler
 
-	yields        bool // it stands by when it is outrun; see contest
+	mayStandBy    bool // it stands by when it is outrun; see contest
 	skipsBacklogs bool // it leaves out the topics that have more rows than it lists
 	chosen        int  // the rows of the last batch
 
@@ -31,18 +31,21 @@ type relayPass struct {
 	refusal error      // the error of the first row that was set aside
 }
 
+// newPass returns a pass for some topics, or for all if there are none.
 func newPass(o *Outbox, topics []string) *relayPass {
 	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
-	return &relayPass{o: o, turns: scheduler{topics: topics, timeout: o.timeouts.step}}
+	return &relayPass{o: o, scheduler: scheduler{topics: topics, timeout: o.timeouts.step}}
 }
 
 // run relays batches until no row is pending.
 func (p *relayPass) run(ctx context.Context) error {
+	// The first pass of a process tries the rows that were too large for other hubs, since this hub may have a higher limit.
 	if !p.o.retried.Swap(true) {
 		limited, cancel := context.WithTimeout(ctx, p.o.timeouts.step)
 		p.o.retried.Store(p.o.table.retryTooLarge(limited) == nil)
 		cancel()
 	}
+
 	for {
 		began := time.Now()
 		more, outrun, err := p.step(ctx)
@@ -50,7 +53,7 @@ func (p *relayPass) run(ctx context.Context) error {
 			return cmp.Or(err, p.failure)
 		}
 
-		if outrun && p.yields {
+		if outrun && p.mayStandBy {
 			p.o.standBy(ctx, time.Since(began))
 		}
 	}
@@ -61,7 +64,7 @@ func (p *relayPass) run(ctx context.Context) error {
 func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 	fresh, cancel := context.WithTimeout(ctx, maxPageAge)
 	defer cancel()
-	l, err := p.turns.next(fresh, p.o.table, p.failed)
+	l, err := p.scheduler.next(fresh, p.o.table, p.failed)
 	if err != nil {
 		return false, err
 	}
@@ -75,12 +78,15 @@ func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 		partial = partial || len(rows) < listed
 	}
 
-	rows, more = p.turns.choose(l, rows, p.skips)
+	rows, more = p.scheduler.choose(l, rows, p.skips)
 	more = more || partial
 	p.chosen = len(rows)
 	if !slices.ContainsFunc(rows, func(r row) bool { return !r.loaded }) {
 		return p.publish(fresh, rows) || more, nil
 	}
+
+	// Read and publish the batch in pages. Each page but the last is recorded before the next is
+	// read.
 	for len(rows) > 0 {
 		n := 1
 		size := rows[0].size
@@ -90,6 +96,7 @@ func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 		if cutOff, err := p.page(ctx, rows[:n], size); cutOff || err != nil {
 			return true, err
 		}
+
 		rows = slices.DeleteFunc(rows[n:], p.skips)
 		if len(rows) > 0 {
 			if err := p.o.record(ctx); err != nil {
@@ -119,12 +126,14 @@ func (p *relayPass) skips(r row) bool {
 // refuse sets a row aside, and logs the first one of the pass.
 func (p *relayPass) refuse(r row) {
 	p.o.refuse(r)
+
 	p.mu.Lock()
 	first := p.refusal == nil
 	if first {
 		p.refusal = fmt.Errorf("row %d of topic %.255q is set aside: %w", r.id, r.topic, r.invalid)
 	}
 	p.mu.Unlock()
+
 	if first {
 		p.o.cfg.Logger.Warn("outbox cannot publish a row; it is set aside in the table",
 			"row", r.id, "topic", r.topic, "error", r.invalid)
@@ -140,11 +149,13 @@ func (p *relayPass) page(ctx context.Context, listed []row, size int) (cutOff bo
 		case <-ctx.Done():
 			return false, ctx.Err()
 		}
+		// Another pass may have relayed the rows during the wait.
 		listed = slices.DeleteFunc(listed, p.o.handled)
 		if len(listed) == 0 {
 			return false, nil
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, maxPageAge)
 	defer cancel()
 	reading, stop := context.WithTimeout(ctx, p.o.timeouts.step+time.Duration(size/minRate)*time.Second)
@@ -161,10 +172,12 @@ func (p *relayPass) page(ctx context.Context, listed []row, size int) (cutOff bo
 func (p *relayPass) publish(ctx context.Context, rows []row) (cutOff bool) {
 	ctx, cancel := context.WithTimeout(ctx, p.o.timeouts.step)
 	defer cancel()
+
 	byTopic := map[string][]row{}
 	for _, r := range slices.DeleteFunc(rows, p.o.handled) {
 		byTopic[r.topic] = append(byTopic[r.topic], r)
 	}
+
 	publishTopic := func(topic string) {
 		err := p.publishInOrder(ctx, byTopic[topic])
 		p.mu.Lock()
@@ -175,6 +188,7 @@ func (p *relayPass) publish(ctx context.Context, rows []row) (cutOff bool) {
 			p.failed, p.failure = append(p.failed, topic), err
 		}
 	}
+
 	var wg sync.WaitGroup
 	for topic := range byTopic {
 		if len(byTopic) == 1 { // Waking another thread would add to the latency.

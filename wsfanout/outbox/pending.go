@@ -66,12 +66,14 @@ func (t table) pendingOf(topic string) string {
 	case t.dialect != dialect.Postgres:
 		return t.using("nines_outbox_topic") + ` WHERE topic=` + name + ` AND sent_at=0 ORDER BY id`
 	case t.current.Load():
+		// Only this spelling of the condition matches the partial index nines_outbox_pending.
 		return `nines_outbox WHERE sent_at+0=0 AND topic>=` + name + ` AND topic<=` + name + ` ORDER BY topic, id`
 	default:
 		return t.allPending() + ` AND topic=` + name + ` ORDER BY sent_at, id`
 	}
 }
 
+// pendingQuery returns the query for a listing.
 func (t table) pendingQuery(l listing) string {
 	selects := `SELECT ` + columns(l.maxSize) + ` FROM `
 	switch {
@@ -87,6 +89,7 @@ func (t table) pendingQuery(l listing) string {
 	case len(l.topics) == 1:
 		return fmt.Sprintf(`%s%s LIMIT %s`, selects, t.pendingOf(l.topics[0]), t.limit(l.quota))
 	}
+
 	parts := make([]string, len(l.topics))
 	for i, topic := range l.topics {
 		parts[i] = fmt.Sprintf(`SELECT * FROM (%s%s LIMIT %s) t%d`, selects, t.pendingOf(topic), t.limit(l.quota), i)
@@ -136,6 +139,7 @@ func (t table) topicsQuery(from string, limit int) string {
 	case dialect.Postgres:
 		pending = `nines_outbox WHERE sent_at+0=0`
 	}
+
 	return fmt.Sprintf(`WITH RECURSIVE found(name) AS (
 		SELECT (SELECT topic FROM %[1]s AND topic>=%[2]s ORDER BY topic LIMIT 1) UNION ALL
 		SELECT (SELECT topic FROM %[1]s AND topic>name ORDER BY topic LIMIT 1) FROM found WHERE name IS NOT NULL)
@@ -156,6 +160,7 @@ func (t table) pendingTopics(ctx context.Context, from string, limit int) (topic
 		if t.dialect == dialect.MySQL && before < fewTopics {
 			want = 1
 		}
+
 		err = t.query(ctx, t.topicsQuery(from, want), nil, func(rows *sql.Rows) (bool, error) {
 			var topic string
 			err := rows.Scan(&topic)

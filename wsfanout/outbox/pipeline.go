@@ -18,13 +18,16 @@ const maxInFlight = 8 * minRate
 func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
 	var ready []row
 	size := 0
+	// A hub without sequence numbers cannot tell that it has missed a publish, so a failover could reorder rows that are in flight together.
 	singly := len(rows) > 1 && !archive.KeepsOrder(p.o.cfg.Hub)
+
 	for _, r := range rows {
 		temporary := false
 		if r.invalid == nil {
 			r.invalid = p.o.cfg.Hub.ValidateMessage(r.topic, r.data, &r.opts)
 			temporary = p.o.sizes.mayPass(r, r.invalid)
 		}
+
 		if singly || temporary || size+r.size > maxInFlight {
 			if err := p.o.publish(ctx, ready); err != nil {
 				return err
@@ -32,6 +35,7 @@ func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
 			ready = ready[:0]
 			size = 0
 		}
+
 		switch {
 		case temporary:
 			return rowError(r, r.invalid)
@@ -53,6 +57,7 @@ func (o *Outbox) publish(ctx context.Context, rows []row) error {
 	if len(rows) == 0 {
 		return nil
 	}
+
 	batch := make([]wsfanout.Publication, len(rows))
 	for i, r := range rows {
 		batch[i] = wsfanout.Publication{Topic: r.topic, Data: r.data, Options: r.opts}
@@ -61,11 +66,13 @@ func (o *Outbox) publish(ctx context.Context, rows []row) error {
 	if len(results) == 0 {
 		return rowError(rows[0], err)
 	}
+
 	minority, _ := o.majority.minority()
 	for i, result := range results {
 		if result.Err != nil {
 			return rowError(rows[i], result.Err)
 		}
+		// The message may have reached only this side's subscribers, so the row stays pending.
 		if minority {
 			return errCutOff
 		}
@@ -84,6 +91,7 @@ func (o *Outbox) acknowledge(r row, at wsfanout.Position) {
 	wake.Send(o.relayed)
 }
 
+// rowError adds the ID and topic of a row to an error.
 func rowError(r row, err error) error {
 	return fmt.Errorf("row %d of topic %q: %w", r.id, r.topic, err)
 }

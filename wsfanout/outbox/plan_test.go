@@ -84,7 +84,7 @@ func TestRelayExaminesOnlyItsBatch(t *testing.T) {
 			analyze()
 			db.MustExec(fmt.Sprintf(copyRows, "0"))
 			db.MustExec(`INSERT INTO nines_outbox (topic) VALUES ('chat')`)
-			topics := turnTopics
+			topics := maxBatchTopics
 			if db.DriverName() == "mysql" {
 				topics = 1 // as pendingTopics asks for the first few
 			}

@@ -41,10 +41,12 @@ func (o *Outbox) Run(ctx context.Context) error {
 		return nil
 	}
 	defer o.life.Finish()
+
 	o.setRunning(true)
+
 	work, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	commits := work // a message does not wait behind the polls of other parts
+	commits := work // not marked as a poll, so that a message does not wait behind those of other parts
 	wg.Go(func() { o.followCommits(commits) })
 	work = connbudget.Poll(work)
 	o.duty.Offer(true)
@@ -58,6 +60,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { every(sweeps, min(time.Minute, o.cfg.Retention), o.clean) })
 	wg.Go(func() { every(sweeps, time.Minute, o.watchSnapshots) })
 	wg.Go(func() { every(sweeps, 2*time.Second, o.cleanAfterFailure) })
+
 	select {
 	case <-ctx.Done():
 	case <-o.life.Stopping():
@@ -65,10 +68,13 @@ func (o *Outbox) Run(ctx context.Context) error {
 		_ = newPass(o, nil).run(last) // another node or the next start relays the rest
 		cancel()
 	}
+
 	o.duty.Offer(false)
 	stop()
 	wg.Wait()
 	o.setRunning(false)
+
+	// Record the last acknowledgements even if ctx has ended, or their rows would be relayed again.
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.timeouts.stop)
 	defer cancel()
 	_ = o.record(last)
@@ -90,6 +96,7 @@ func (o *Outbox) setRunning(on bool) {
 	o.running = on
 }
 
+// every calls fn until ctx ends, with a pause of interval after each call.
 func every(ctx context.Context, interval time.Duration, fn func(context.Context)) {
 	for ctx.Err() == nil {
 		fn(ctx)
@@ -106,17 +113,17 @@ func (o *Outbox) poll(ctx context.Context) {
 		}
 
 		pass := newPass(o, nil)
-		pass.yields = true
+		pass.mayStandBy = true
 		err := o.watermark.guard(ctx, o.timeouts.step, countable, func() error { return pass.run(ctx) })
 		err = errors.Join(err, o.record(ctx))
 		o.report(ctx, &o.relayErr, "outbox cannot relay messages; they stay in the table", err)
-		o.rest(ctx, err == nil)
+		o.awaitPoll(ctx, err == nil)
 	}
 }
 
-// rest waits for the next poll. If shared is set, it leaves polls to an older member, until measure
+// awaitPoll waits for the next poll. If shared is set, it leaves polls to an older member, until measure
 // finds that a row is late.
-func (o *Outbox) rest(ctx context.Context, shared bool) {
+func (o *Outbox) awaitPoll(ctx context.Context, shared bool) {
 	for began := time.Now(); time.Since(began) < rescanInterval; {
 		select {
 		case <-ctx.Done():
@@ -163,6 +170,7 @@ func (o *Outbox) handled(r row) bool {
 	return acked || o.refused[r.rowKey] != nil
 }
 
+// unrecorded returns the number of rows for which handled is true.
 func (o *Outbox) unrecorded() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -177,13 +185,14 @@ func (o *Outbox) record(ctx context.Context) error {
 		return nil
 	}
 
-	alone := awaitTurn(ctx, o.recording)
+	alone := acquirePermit(ctx, o.recording)
 	if alone {
 		defer func() { <-o.recording }()
 	}
 
 	markSent := func(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
 		changed, err := o.table.markSent(ctx, keys, at)
+		// Without the permit, another goroutine of this process may have recorded the rows first.
 		if err == nil && alone && changed != unknownRows {
 			o.contest.lost.Add(int64(len(keys)) - changed)
 		}
@@ -202,11 +211,13 @@ func drain[V any](
 	mu.Lock()
 	values := maps.Clone(m)
 	mu.Unlock()
+
 	all := slices.SortedFunc(maps.Keys(values), func(a, b rowKey) int { return cmp.Compare(a.id, b.id) })
 	for keys := range slices.Chunk(all, batchSize) {
 		if err := write(ctx, keys, values); err != nil {
 			return err
 		}
+
 		mu.Lock()
 		for _, k := range keys {
 			delete(m, k)
@@ -226,6 +237,7 @@ func (o *Outbox) cleanAfterFailure(ctx context.Context) {
 	}
 }
 
+// clean deletes all expired rows, one batch at a time.
 func (o *Outbox) clean(ctx context.Context) {
 	var err error
 	for more := true; more && err == nil; {

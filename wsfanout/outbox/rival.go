@@ -33,18 +33,21 @@ type rivalWatch struct {
 // poll examines the rows that were relayed since the last call. Calls must not overlap.
 func (w *rivalWatch) poll(ctx context.Context) error {
 	t := w.hub.Transport()
-	// A node that yields expects others to relay. One that has met its peers has no rival any more.
+	// A node that has stopped serving expects others to relay. One that has met its peers has no
+	// rival any more.
 	if rule, ok := t.(servingRule); (ok && !rule.Serving()) || (t != nil && len(t.Alive()) != 1) {
 		w.aloneSince = 0
 		w.seen = time.Time{}
 		return nil
 	}
+
 	if w.aloneSince == 0 {
 		now, err := w.table.clock(ctx)
 		w.aloneSince = now
 		w.checked = now
 		return err
 	}
+
 	// Older rows may have been relayed by a former peer, or before a change of the topic's epoch.
 	q := fmt.Sprintf(`SELECT topic, epoch, sent_at, created_at FROM %s WHERE sent_at>%d
 		ORDER BY sent_at DESC, id DESC LIMIT %d`, w.table.using("nines_outbox_sent"), w.checked, rivalSample)
@@ -59,6 +62,7 @@ func (w *rivalWatch) poll(ctx context.Context) error {
 		}
 		return true, err
 	})
+
 	for row := range relayed {
 		// A topic without a home is in a broker, whose failover also changes the epoch.
 		if at, err := w.hub.Position(ctx, row[0]); err == nil && at.Epoch != row[1] && w.hub.Home(row[0]) != "" {

@@ -34,16 +34,19 @@ const upgradeWait = 10 * time.Second
 var errTableInUse = errors.New("a long transaction, such as a backup, is using nines_outbox")
 
 // upgrade applies the migrations after the first, and marks t as current. It gives up if it cannot
-// lock the table within patience, because each try stalls the other sessions. Building the index
-// afterwards stalls nobody and may take any time.
-func (t table) upgrade(ctx context.Context, patience time.Duration) error {
+// lock the table within timeout, because each try stalls the other sessions. Building the index
+// afterwards stalls no session and may take any time.
+func (t table) upgrade(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer time.AfterFunc(patience, func() {
+
+	// If the new column exists by then, the migration is past the statement that needs the lock.
+	defer time.AfterFunc(timeout, func() {
 		if t.get(ctx, `SELECT failure FROM nines_outbox WHERE 1=0`) != nil {
 			cancel(errTableInUse)
 		}
 	}).Stop()
+
 	err := migrate.Apply(ctx, t.db, "outbox", Migrations())
 	t.current.Store(err == nil)
 	if err != nil {
@@ -72,6 +75,7 @@ func startUpgrade(ctx context.Context, t table, log *slog.Logger) (*upgrader, er
 			log.Warn("outbox cannot upgrade its table and will try again; "+meanwhile, "error", err)
 		}
 	}()
+
 	select {
 	case <-u.done:
 	case <-time.After(waitForUpgrade(ctx)):

@@ -59,15 +59,18 @@ func (s *sharedReads) do(ctx context.Context, key gapKey, read func() (missedRow
 		case <-ctx.Done():
 			return missedRows{}, ctx.Err()
 		}
+		// Share the result if it began after this call or the end of the log is known; see sharedReads.
 		if r.err != errAbandoned && (r.number > arrival || !key.end.IsZero()) {
 			return r.missed, r.err
 		}
 		s.mu.Lock()
 	}
+
 	s.begun++
 	r := &gapRead{number: s.begun, done: make(chan struct{}), err: errAbandoned}
 	s.reads[key] = r
 	s.mu.Unlock()
+
 	defer s.finish(key, r)
 	missed, err := read()
 	if err == nil || ctx.Err() == nil {
@@ -89,6 +92,7 @@ func (s *sharedReads) finish(key gapKey, r *gapRead) {
 	for _, record := range r.missed.records {
 		size += rowOverhead + len(record.Data)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(r.done)
@@ -96,6 +100,7 @@ func (s *sharedReads) finish(key gapKey, r *gapRead) {
 		delete(s.reads, key)
 		return
 	}
+
 	s.bytes += size
 	time.AfterFunc(shareAge, func() {
 		s.mu.Lock()

@@ -37,6 +37,7 @@ func (t table) oldSnapshot(ctx context.Context, n int, age time.Duration) (old b
 		if err != nil || open <= age.Microseconds() {
 			return false, err
 		}
+
 		now, err := t.clock(ctx)
 		if err == nil {
 			err = t.get(ctx, fmt.Sprintf(`SELECT COUNT(*) FROM (SELECT id FROM %s WHERE sent_at>%d AND sent_at<=%d
@@ -44,6 +45,7 @@ func (t table) oldSnapshot(ctx context.Context, n int, age time.Duration) (old b
 		}
 		return old, err
 	}
+
 	newer := func(offset int) string {
 		return fmt.Sprintf(`(SELECT age(xmin) FROM nines_outbox
 			WHERE sent_at>0 AND sent_at<=(extract(epoch FROM now())*1000000)::bigint-%d

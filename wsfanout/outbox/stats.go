@@ -29,6 +29,7 @@ func (o *Outbox) Stats() Stats {
 	return o.stats
 }
 
+// measure updates the figures of the table in Stats, and notes whether a row is late.
 func (o *Outbox) measure(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
@@ -37,9 +38,11 @@ func (o *Outbox) measure(ctx context.Context) {
 	if err == nil && s.SetAside > 0 {
 		reasons, err = o.table.firstAside(ctx)
 	}
+
 	if s.Backlog > 0 && o.duty.Covered("") {
-		wake.Send(o.backlog) // the member that polls may hang
+		wake.Send(o.backlog) // The member that polls may hang.
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if err != nil || s.Oldest > 3*o.cfg.Poll/2 {
@@ -67,6 +70,7 @@ func (o *Outbox) warnIfUnrelayed() {
 			return
 		}
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.watching = false
@@ -78,6 +82,7 @@ func (o *Outbox) report(ctx context.Context, last *error, msg string, err error)
 	if ctx.Err() != nil {
 		return
 	}
+
 	o.mu.Lock()
 	before := *last
 	*last = err
@@ -110,6 +115,7 @@ func (o *Outbox) Check(context.Context) error {
 	defer o.mu.Unlock()
 	const remedy = "check the hub and the database, whose user needs SELECT, UPDATE and DELETE on " +
 		"nines_outbox; the messages stay in that table"
+
 	switch s := o.stats; {
 	case !o.running:
 		return warning(errors.New("not running"), "call Run")

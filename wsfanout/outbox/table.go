@@ -34,6 +34,7 @@ const (
 // A rowKey includes the time because a promoted replica can reuse the IDs of lost rows.
 type rowKey struct{ id, createdAt int64 }
 
+// A row is a row of nines_outbox, with or without its payload.
 type row struct {
 	rowKey
 	topic    string
@@ -44,8 +45,8 @@ type row struct {
 	rank     int   // its place among the rows of its topic in a batch
 	data     []byte
 	opts     wsfanout.PublishOptions
-	sentAt   int64
-	at       wsfanout.Position
+	sentAt   int64             // 0 while it is pending, and negative if it is set aside
+	at       wsfanout.Position // where the hub has put it; set once it is sent
 }
 
 func (r row) isLarge() bool { return r.size > smallRow }
@@ -73,6 +74,7 @@ func decodeOptions(raw []byte) (o options, err error) {
 	if len(raw) == 0 || string(raw) == "{}" {
 		return o, nil
 	}
+
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.DisallowUnknownFields()
 	if !utf8.Valid(raw) || !json.Valid(raw) {
@@ -97,11 +99,13 @@ type table struct {
 	highestID *atomic.Int64
 }
 
+// openTable checks that the database is suitable, and applies the first migration.
 func openTable(ctx context.Context, db DB) (table, error) {
 	d, err := dialect.Of(db.DriverName())
 	if err != nil {
 		return table{}, err
 	}
+
 	t := table{db: db, dialect: d, byID: "nines_outbox", current: new(atomic.Bool), highestID: new(atomic.Int64)}
 	switch d {
 	case dialect.Postgres:
@@ -120,6 +124,7 @@ func openTable(ctx context.Context, db DB) (table, error) {
 				"give the outbox a pool with a higher default isolation level")
 		}
 	}
+
 	return t, migrate.Apply(ctx, db, "outbox", migrate.Builtin(firstMigration))
 }
 
@@ -153,6 +158,7 @@ func (t table) query(ctx context.Context, q string, args []any, scan func(*sql.R
 	})
 }
 
+// get runs a query without arguments, and scans its first row into dest.
 func (t table) get(ctx context.Context, q string, dest ...any) error {
 	return t.query(ctx, q, nil, func(r *sql.Rows) (bool, error) { return false, r.Scan(dest...) })
 }
@@ -214,6 +220,7 @@ func (t table) textLiteral(text string) string {
 	return t.literal(text)
 }
 
+// insert stores a pending row in tx.
 func (t table) insert(ctx context.Context, tx Tx, r row) error {
 	opts, err := options{r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns}.encode()
 	if err != nil {
@@ -243,8 +250,10 @@ func (t table) scan(ctx context.Context, q string, args ...any) ([]row, error) {
 			&r.size, &r.dataSize, &raw, &r.data); err != nil {
 			return false, err
 		}
+
 		r.size += r.dataSize
-		r.loaded = r.size == 0 || len(raw)+len(r.data) > 0
+		r.loaded = r.size == 0 || len(raw)+len(r.data) > 0 // A payload that is too large comes as NULL.
+
 		var o options
 		o, r.invalid = decodeOptions(raw)
 		if r.opts.ID == "" {
@@ -269,6 +278,7 @@ func (t table) read(ctx context.Context, where string, limit, maxSize int, args 
 // can serve it.
 func unsent(keys []rowKey) string { return hasKey(keys) + ` AND ABS(sent_at)=0` }
 
+// hasKey returns a condition for the rows that have one of the keys.
 func hasKey(keys []rowKey) string {
 	var ids, times []string
 	for _, k := range keys {
@@ -343,6 +353,7 @@ func (t table) measureSent(
 	}
 }
 
+// hasPosition reports whether a row of a topic that was sent since a time has a position.
 func (t table) hasPosition(ctx context.Context, topic string, since int64, at wsfanout.Position) (bool, error) {
 	r, err := t.first(ctx, `topic=? AND sent_at>=? AND epoch=? AND seq=?`,
 		[]byte(topic), since, at.Epoch, int64(at.Offset))
@@ -371,6 +382,7 @@ func (t table) epochOf(keys []rowKey, at map[rowKey]wsfanout.Position) (expressi
 		args = append(args, epoch)
 		return `?`
 	}
+
 	first := at[keys[0]].Epoch
 	var others strings.Builder
 	for _, k := range keys {
@@ -378,6 +390,7 @@ func (t table) epochOf(keys []rowKey, at map[rowKey]wsfanout.Position) (expressi
 			fmt.Fprintf(&others, ` WHEN %d THEN %s`, k.id, value(at[k].Epoch))
 		}
 	}
+
 	expression = value(first)
 	if others.Len() > 0 {
 		expression = `CASE id` + others.String() + ` ELSE ` + expression + ` END`
@@ -405,6 +418,7 @@ func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool
 	if err != nil || len(ids) == 0 {
 		return false, err
 	}
+
 	q = `DELETE FROM `
 	if t.dialect == dialect.MySQL {
 		q = `DELETE nines_outbox FROM ` // only this form takes an index hint
@@ -414,6 +428,7 @@ func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool
 	return len(ids) == batchSize && deleted != 0, err
 }
 
+// clock returns the database's time in Unix microseconds.
 func (t table) clock(ctx context.Context) (now int64, err error) {
 	err = t.get(ctx, `SELECT `+t.now, &now)
 	return now, err

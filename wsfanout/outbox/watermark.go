@@ -45,10 +45,14 @@ func (w *watermark) guard(ctx context.Context, timeout time.Duration, countable 
 		err = w.table.get(ctx, query, &n)
 		return n, err
 	}
+
 	last, err := get(`SELECT COALESCE(MAX(id),0) FROM nines_outbox`)
 	if err == nil && last == w.last && last == w.level.Load() && time.Since(w.scanned) < rescanInterval {
 		return nil
 	}
+
+	// Advance final. IDs are assigned before the commit, so a missing one may still appear. It is
+	// ruled out by a count that finds every ID, or after holeAge.
 	switch {
 	case err != nil || last < w.last: // A failover may have lost rows, whose IDs are used again.
 		w.last = 0
@@ -68,6 +72,7 @@ func (w *watermark) guard(ctx context.Context, timeout time.Duration, countable 
 			w.final = last
 		}
 	}
+
 	w.level.Store(0)
 	if err != nil {
 		return err
@@ -75,6 +80,8 @@ func (w *watermark) guard(ctx context.Context, timeout time.Duration, countable 
 	if err := pass(); err != nil || w.final != last {
 		return err
 	}
+
+	// No row can appear up to last any more, so it becomes the watermark if none is pending.
 	pending, err := get(`SELECT COUNT(*) FROM (SELECT id FROM ` + w.table.allPending() + ` ORDER BY sent_at, id LIMIT 1) t`)
 	if err == nil && pending == 0 {
 		w.scanned = time.Now()

@@ -78,7 +78,8 @@ func (c *commitTracker) due(maxAge time.Duration) (topics []string, age time.Dur
 		if at.IsZero() {
 			continue
 		}
-		topics, age = append(topics, m.topic), min(age, time.Since(at))
+		topics = append(topics, m.topic)
+		age = min(age, time.Since(at))
 		if time.Since(at) >= maxAge {
 			delete(c.expected, m)
 		}

@@ -96,7 +96,9 @@ func (t table) listBeside(ctx context.Context, q archive.Query) (rows []row, fou
 		}
 		if near == nil {
 			near, err = t.first(ctx, sent+` AND epoch=? ORDER BY sent_at, id`, q.From.Epoch)
-		} else if found = near.at.Offset == q.From.Offset; !found {
+		} else if near.at.Offset == q.From.Offset {
+			found = true
+		} else {
 			found, err = t.hasPosition(ctx, q.Topic, 1, wsfanout.Position{Epoch: q.From.Epoch, Offset: q.From.Offset})
 		}
 		if err != nil {

@@ -185,7 +185,8 @@ func (p *relayPass) publish(ctx context.Context, rows []row) (cutOff bool) {
 		if errors.Is(err, errCutOff) {
 			cutOff = true
 		} else if err != nil {
-			p.failed, p.failure = append(p.failed, topic), err
+			p.failed = append(p.failed, topic)
+			p.failure = err
 		}
 	}
 

@@ -42,7 +42,8 @@ func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
 		case r.invalid != nil:
 			p.refuse(r)
 		default:
-			ready, size = append(ready, r), size+r.size
+			ready = append(ready, r)
+			size += r.size
 		}
 	}
 	return p.o.publish(ctx, ready)

@@ -35,7 +35,9 @@ func (w *rivalWatch) poll(ctx context.Context) error {
 	t := w.hub.Transport()
 	// A node that has stopped serving expects others to relay. One that has met its peers has no
 	// rival any more.
-	if rule, ok := t.(servingRule); (ok && !rule.Serving()) || (t != nil && len(t.Alive()) != 1) {
+	rule, hasRule := t.(servingRule)
+	stoppedServing := hasRule && !rule.Serving()
+	if stoppedServing || (t != nil && len(t.Alive()) != 1) {
 		w.aloneSince = 0
 		w.seen = time.Time{}
 		return nil

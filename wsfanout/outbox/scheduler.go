@@ -35,7 +35,7 @@ func (s *scheduler) next(ctx context.Context, t table, except []string) (listing
 	if s.large {
 		l.maxSize = 0
 	}
-	if !s.shared && (len(s.topics) == 0 || len(s.topics) > fewTopics) {
+	if !s.shared && s.hasManyTopics() {
 		return l, nil
 	}
 
@@ -60,6 +60,9 @@ func (s *scheduler) next(ctx context.Context, t table, except []string) (listing
 	}
 	return l, err
 }
+
+// hasManyTopics reports whether the pass serves all topics, or too many for a query each.
+func (s *scheduler) hasManyTopics() bool { return len(s.topics) == 0 || len(s.topics) > fewTopics }
 
 // topicsFrom returns up to maxBatchTopics topics in order from a name on: those of the pass or, if it
 // serves all topics, those that have pending rows.
@@ -123,5 +126,5 @@ func (s *scheduler) choose(l listing, rows []row, skip func(row) bool) (batch []
 	s.backlog = s.backlog || s.shared
 	// A shared batch does not show that other topics are done, so the pass ends with the oldest
 	// rows.
-	return batch, s.shared || (l.quota > 0 && (len(s.topics) == 0 || len(s.topics) > fewTopics))
+	return batch, s.shared || (l.quota > 0 && s.hasManyTopics())
 }

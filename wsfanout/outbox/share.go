@@ -96,7 +96,11 @@ func (s *sharedReads) finish(key gapKey, r *gapRead) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(r.done)
-	if key.end.IsZero() || (r.err != nil && !errors.Is(r.err, wsfanout.ErrUnfilled)) || s.bytes+size > maxSharedBytes {
+
+	// X
+	// X
+	failed := r.err != nil && !errors.Is(r.err, wsfanout.ErrUnfilled)
+	if key.end.IsZero() || failed || s.bytes+size > maxSharedBytes {
 		delete(s.reads, key)
 		return
 	}

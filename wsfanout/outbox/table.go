@@ -179,14 +179,18 @@ func (t table) change(ctx context.Context, q string, args ...any) (int64, error)
 	err := t.withConn(ctx, "write", func(conn *connbudget.Conn) error {
 		var first error
 		for range 3 {
-			if result, err := conn.ExecContext(ctx, t.dialect.Rebind(q), args...); err == nil {
-				if n, err := result.RowsAffected(); err == nil {
-					changed = n
+			result, err := conn.ExecContext(ctx, t.dialect.Rebind(q), args...)
+			if err != nil {
+				if first == nil {
+					first = err
 				}
-				return nil
-			} else if first == nil {
-				first = err
+				continue
 			}
+
+			if n, err := result.RowsAffected(); err == nil {
+				changed = n
+			}
+			return nil
 		}
 		return first
 	})
@@ -282,7 +286,8 @@ func unsent(keys []rowKey) string { return hasKey(keys) + ` AND ABS(sent_at)=0` 
 func hasKey(keys []rowKey) string {
 	var ids, times []string
 	for _, k := range keys {
-		ids, times = append(ids, fmt.Sprint(k.id)), append(times, fmt.Sprint(k.createdAt))
+		ids = append(ids, fmt.Sprint(k.id))
+		times = append(times, fmt.Sprint(k.createdAt))
 	}
 	return `id IN (` + strings.Join(ids, ",") + `) AND created_at IN (` + strings.Join(times, ",") + `)`
 }

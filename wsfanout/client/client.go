@@ -93,11 +93,12 @@ type Client struct {
 	mu      sync.Mutex
 	session *session // the session that a hub has greeted, or nil
 	topics  map[string]*topic
-	ref     uint64
+	ref     uint64 // the latest ref that a frame has been given
 	err     error
 	closed  bool
 }
 
+// A topic is a subscription and its cursor.
 type topic struct {
 	*follow.Topic
 	fails int // consecutive denials with the code failed
@@ -111,6 +112,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, err
 	}
 	cfg.setDefaults()
+
 	run, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	c := &Client{cfg: cfg, id: rand.Text(), cancel: cancel, first: make(chan error, 1), topics: map[string]*topic{}}
 	c.woken = make(chan struct{}, 1)
@@ -123,6 +125,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 			c.topics[t] = &topic{Topic: follow.From(cur)}
 		}
 	}
+
 	c.wg.Go(func() { c.run(run) })
 	select {
 	case err := <-c.first:
@@ -155,6 +158,7 @@ func (c *Client) run(ctx context.Context) {
 	at := mathrand.IntN(len(c.cfg.URLs))
 	fails := 0
 	fallback := false
+
 	for n := uint64(1); ctx.Err() == nil; n++ {
 		c.reportState(Connecting)
 		s := &session{
@@ -168,10 +172,12 @@ func (c *Client) run(ctx context.Context) {
 		if c.cfg.Transport == SSE || fallback {
 			s.transport = SSE
 		}
+
 		err := c.connect(ctx, s)
 		if ctx.Err() != nil {
 			return
 		}
+
 		c.mu.Lock()
 		c.err = err
 		c.mu.Unlock()
@@ -186,6 +192,7 @@ func (c *Client) run(ctx context.Context) {
 			fallback = false
 			continue
 		}
+
 		var lasted time.Duration
 		if s.greeted() {
 			lasted = time.Since(s.greetedAt)
@@ -195,16 +202,22 @@ func (c *Client) run(ctx context.Context) {
 			default:
 			}
 		}
+
 		if errors.Is(err, errSilence) { // The pooled connections are probably dead too.
 			cmp.Or(c.cfg.HTTPClient, http.DefaultClient).CloseIdleConnections()
 		}
+
 		status, refused := errors.AsType[*statusError](err)
+
 		// Every connection tries a WebSocket first. If that is blocked, an event stream to the same
 		// URL follows at once.
 		fallback = refused && !fallback && c.cfg.Transport == Auto && status.blocksWebSockets()
 		if fallback {
 			continue
 		}
+
+		// Try the next URL. A hub's request for a delay replaces the backoff, and a session that
+		// has ended without a fault is followed by an immediate attempt.
 		at++
 		delay := s.retry
 		if refused && status.code == http.StatusServiceUnavailable && status.retryAfter > 0 && len(c.cfg.URLs) == 1 {
@@ -219,6 +232,7 @@ func (c *Client) run(ctx context.Context) {
 			fails++
 			delay = fullJitter(fails, c.cfg.MinRetry, c.cfg.MaxRetry)
 		}
+
 		if delay > 0 {
 			c.reportState(Waiting)
 			c.sleep(ctx, delay)
@@ -236,6 +250,7 @@ func fullJitter(fails int, low, high time.Duration) time.Duration {
 	return 1 + mathrand.N(d)
 }
 
+// end marks the client as closed when run returns.
 func (c *Client) end() {
 	c.mu.Lock()
 	c.closed = true
@@ -274,6 +289,7 @@ func (c *Client) subscribe(name, at string, last int) error {
 	if err != nil {
 		return fmt.Errorf("client: subscribe: cursor of %q: %w", name, err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {

@@ -166,12 +166,14 @@ func (c *Config) validate() error {
 			errs = append(errs, fmt.Errorf("URLs has %q: give ws://, wss://, http:// or https:// with a host", datasource.Redact(s)))
 		}
 	}
+
 	if c.Token != nil && c.First != nil {
 		errs = append(errs, errors.New("both Token and First are set: keep one"))
 	}
 	if c.Transport != Auto && c.Transport != WebSocket && c.Transport != SSE {
 		errs = append(errs, fmt.Errorf("Transport is %q: give Auto, WebSocket or SSE", c.Transport))
 	}
+
 	errs = append(errs, checkLast(c.Last))
 	for _, t := range c.Topics {
 		errs = append(errs, checkTopic(t))
@@ -182,11 +184,13 @@ func (c *Config) validate() error {
 			errs = append(errs, fmt.Errorf("Config.Cursors[%q] is %q: give what Cursors returned, or nothing", t, s))
 		}
 	}
+
 	for name, d := range map[string]int64{"MinRetry": int64(c.MinRetry), "MaxRetry": int64(c.MaxRetry), "Silence": int64(c.Silence), "MaxFrame": c.MaxFrame, "WriteTimeout": int64(c.WriteTimeout)} {
 		if d < 0 {
 			errs = append(errs, fmt.Errorf("%s is negative: leave it 0 for the default", name))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("client: invalid configuration:\n%w", err)
 	}

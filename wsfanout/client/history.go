@@ -38,6 +38,7 @@ func (c *Client) History(ctx context.Context, topic string, opts *HistoryOptions
 	if err := checkTopic(topic); err != nil {
 		return HistoryPage{}, &Error{Code: frame.BadTopic, Message: err.Error()}
 	}
+
 	o := cmp.Or(opts, &HistoryOptions{})
 	r := c.call(ctx, frame.Client{
 		Type:   frame.History,
@@ -46,6 +47,7 @@ func (c *Client) History(ctx context.Context, topic string, opts *HistoryOptions
 		Before: (*frame.Position)(o.Before),
 		After:  (*frame.Position)(o.After),
 	}, nil)
+
 	for i := range r.page.Messages {
 		r.page.Messages[i].Topic = topic
 	}

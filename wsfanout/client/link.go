@@ -45,6 +45,8 @@ type statusError struct {
 func (e *statusError) Error() string { return e.err.Error() }
 func (e *statusError) Unwrap() error { return e.err }
 
+// refusal returns the error for a response that refused a connection. Statuses 401 and 403 are
+// final.
 func refusal(resp *http.Response, err error) error {
 	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
 		err = fmt.Errorf("%w: %s", ErrRefused, resp.Status)
@@ -59,6 +61,7 @@ func (e *statusError) blocksWebSockets() bool {
 	return e.code == http.StatusBadRequest || e.code == http.StatusUpgradeRequired || e.code == http.StatusNotImplemented
 }
 
+// A webSocket is a link over a WebSocket.
 type webSocket struct {
 	ws      *websocket.Conn
 	timeout time.Duration
@@ -69,6 +72,7 @@ func dialWebSocket(ctx context.Context, cfg *Config, u *url.URL, header http.Hea
 	if cfg.Compress {
 		mode = websocket.CompressionNoContextTakeover
 	}
+
 	ws, resp, err := websocket.Dial(ctx, u.String(), &websocket.DialOptions{
 		HTTPClient:      cfg.HTTPClient,
 		HTTPHeader:      header,
@@ -81,6 +85,7 @@ func dialWebSocket(ctx context.Context, cfg *Config, u *url.URL, header http.Hea
 	if err != nil {
 		return nil, err
 	}
+
 	ws.SetReadLimit(cfg.MaxFrame)
 	return &webSocket{ws, cfg.WriteTimeout}, nil
 }
@@ -101,7 +106,7 @@ func (l *webSocket) write(ctx context.Context, p packet) error {
 
 func (l *webSocket) close() { l.ws.CloseNow() }
 
-// eventStream receives Server-Sent Events and sends with POST requests.
+// An eventStream is a link that receives Server-Sent Events and sends with POST requests.
 type eventStream struct {
 	cfg    *Config
 	client http.Client
@@ -110,8 +115,8 @@ type eventStream struct {
 	token  atomic.Pointer[string] // replaces the bearer token in header, if not nil
 	body   io.Closer
 	lines  *bufio.Scanner
-	secret string
-	seq    uint64
+	secret string // identifies the stream in POST requests
+	seq    uint64 // the number of the latest frame that was written
 }
 
 // dialEventStream opens a stream that lasts until ctx ends.
@@ -119,6 +124,7 @@ func dialEventStream(ctx context.Context, cfg *Config, u *url.URL, header http.H
 	u.Scheme = strings.Replace(u.Scheme, "ws", "http", 1)
 	l := &eventStream{cfg: cfg, client: *cmp.Or(cfg.HTTPClient, http.DefaultClient), url: u.String(), header: header}
 	l.client.Timeout = 0 // A client timeout would apply to the whole stream.
+
 	resp, err := l.do(ctx, http.MethodGet, "Accept", "text/event-stream", nil)
 	if err != nil {
 		return nil, err
@@ -127,8 +133,11 @@ func dialEventStream(ctx context.Context, cfg *Config, u *url.URL, header http.H
 		resp.Body.Close()
 		return nil, refusal(resp, fmt.Errorf("event stream refused: %s", resp.Status))
 	}
+
 	l.body, l.lines = resp.Body, bufio.NewScanner(resp.Body)
 	l.lines.Buffer(nil, int(min(cfg.MaxFrame, 1<<30))+len("data: \n"))
+
+	// The first event has the stream's secret.
 	var open frame.Stream
 	p, err := l.read(ctx)
 	if err == nil && (json.Unmarshal(p.b, &open) != nil || open.Type != frame.Open) {
@@ -138,15 +147,18 @@ func dialEventStream(ctx context.Context, cfg *Config, u *url.URL, header http.H
 		l.close()
 		return nil, err
 	}
+
 	l.secret = open.Stream
 	return l, nil
 }
 
+// do sends a request to the stream's URL, with the credentials and one further header.
 func (l *eventStream) do(ctx context.Context, method, name, value string, body io.Reader) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, l.url, body)
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header = l.header.Clone()
 	req.Header.Set(name, value)
 	if token := l.token.Load(); token != nil {
@@ -155,6 +167,8 @@ func (l *eventStream) do(ctx context.Context, method, name, value string, body i
 	return l.client.Do(req)
 }
 
+// read returns the data of the next event. It turns a close frame into the error that a WebSocket
+// would give.
 func (l *eventStream) read(context.Context) (packet, error) {
 	var event []byte
 	for l.lines.Scan() {
@@ -165,9 +179,11 @@ func (l *eventStream) read(context.Context) (packet, error) {
 		if int64(len(event)-1) > l.cfg.MaxFrame {
 			return packet{}, errors.New("a frame is larger than Config.MaxFrame")
 		}
+		// An empty line ends an event.
 		if len(line) > 0 || event == nil {
 			continue
 		}
+
 		var closed frame.Stream
 		if bytes.HasPrefix(event, []byte(`{"type":"close"`)) && json.Unmarshal(event, &closed) == nil {
 			return packet{}, fmt.Errorf("stream closed: %w",
@@ -180,14 +196,17 @@ func (l *eventStream) read(context.Context) (packet, error) {
 
 const postAttempts = 10
 
+// write posts a frame, and retries a temporary failure under the same number.
 func (l *eventStream) write(ctx context.Context, p packet) error {
 	l.seq++
 	body := fmt.Appendf(nil, "%s %d\n%s", l.secret, l.seq, p.b)
+
 	for attempt, renewed := 1, false; ; attempt++ {
 		status, err := l.post(ctx, body)
 		if status == http.StatusNoContent {
 			return nil
 		}
+
 		// Middleware in front of the hub may find that the token has expired.
 		if (status == http.StatusUnauthorized || status == http.StatusForbidden) && l.cfg.Token != nil && !renewed {
 			token, err := l.cfg.Token(ctx)
@@ -198,6 +217,7 @@ func (l *eventStream) write(ctx context.Context, p packet) error {
 			renewed = true
 			continue
 		}
+
 		again := err != nil || status >= 500 || status == http.StatusUpgradeRequired || status == http.StatusTooManyRequests
 		if !again || attempt >= postAttempts || backoff.Sleep(ctx, min(2*time.Second, 50*time.Millisecond<<attempt)) != nil {
 			return cmp.Or(err, fmt.Errorf("a POST request got status %d", status))
@@ -205,6 +225,7 @@ func (l *eventStream) write(ctx context.Context, p packet) error {
 	}
 }
 
+// post makes one attempt to send a body, and returns the status of the response.
 func (l *eventStream) post(ctx context.Context, body []byte) (status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.cfg.WriteTimeout)
 	defer cancel()

@@ -18,6 +18,7 @@ func (c *Client) decode(p packet, f *frame.Server) (data []byte, err error) {
 	} else {
 		data, err = f.Decode(p.b)
 	}
+
 	if c.cfg.OnFrame != nil {
 		if p.binary && err == nil {
 			f.Text = false
@@ -25,6 +26,7 @@ func (c *Client) decode(p packet, f *frame.Server) (data []byte, err error) {
 		}
 		c.cfg.OnFrame(p.b)
 	}
+
 	f.Data = data // Repeats are recognized by the bytes, whichever form they arrive in.
 	return data, err
 }
@@ -36,6 +38,7 @@ func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 	if err != nil {
 		return fmt.Errorf("client: malformed frame from the hub: %w", err)
 	}
+
 	switch f.Type {
 	case frame.Hello:
 		if !s.greeted() {
@@ -68,11 +71,14 @@ func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 	return nil // Pings and the frames of newer hubs are ignored.
 }
 
+// handleHello makes s the client's session, subscribes to all topics and starts the session's other
+// goroutines.
 func (c *Client) handleHello(ctx context.Context, s *session, f *frame.Server) {
 	c.count.connects.Add(1)
 	s.greetedAt, s.limits = time.Now(), f.Limits
 	s.binary = f.Binary
 	s.ping = time.Duration(min(f.Ping, (24*time.Hour).Milliseconds())) * time.Millisecond
+
 	c.mu.Lock()
 	c.session = s
 	c.err = nil
@@ -80,6 +86,7 @@ func (c *Client) handleHello(ctx context.Context, s *session, f *frame.Server) {
 		c.subscribeLocked(name)
 	}
 	c.mu.Unlock()
+
 	if c.cfg.OnHello != nil {
 		h := Hello{Conn: f.Conn, Node: f.Node, Version: f.Version, Config: f.Config, Count: int(s.number), SSE: s.transport == SSE}
 		if l, ok := s.link.(*webSocket); ok {
@@ -87,12 +94,14 @@ func (c *Client) handleHello(ctx context.Context, s *session, f *frame.Server) {
 		}
 		c.cfg.OnHello(h)
 	}
+
 	s.setExpires(f.Expires)
 	s.wg.Go(func() { c.writeLoop(ctx, s) })
 	s.wg.Go(func() { c.refreshLoop(ctx, s) })
 	if s.transport == SSE && c.cfg.Transport == Auto {
 		s.wg.Go(func() { c.trialLoop(ctx, s) })
 	}
+
 	c.reportState(Connected)
 	select {
 	case c.first <- nil:
@@ -100,10 +109,12 @@ func (c *Client) handleHello(ctx context.Context, s *session, f *frame.Server) {
 	}
 }
 
+// handleDone passes a response to the call that waits for it, if there is one.
 func (c *Client) handleDone(s *session, f *frame.Server, data []byte) {
 	c.mu.Lock()
 	call := s.removeLocked(f.Ref)
 	c.mu.Unlock()
+
 	switch {
 	case call == nil:
 	case f.Error != "" || f.Code != "":
@@ -124,6 +135,8 @@ func (c *Client) handleDone(s *session, f *frame.Server, data []byte) {
 	}
 }
 
+// handleDenied ends a subscription or, if the hub merely could not decide, requests it again after
+// a backoff.
 func (c *Client) handleDenied(ctx context.Context, s *session, f *frame.Server) {
 	c.mu.Lock()
 	t := c.topics[f.Topic]
@@ -148,6 +161,7 @@ func (c *Client) handleDenied(ctx context.Context, s *session, f *frame.Server) 
 		delete(c.topics, f.Topic)
 	}
 	c.mu.Unlock()
+
 	if final && c.cfg.OnDenied != nil {
 		c.cfg.OnDenied(f.Topic, f.Error)
 	}
@@ -158,13 +172,14 @@ func (c *Client) advanceCursor(f *frame.Server) (follow.Verdict, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t := c.topics[f.Topic]
-	// The server has subscribed the client.
+	// A subscribed frame without a ref means that the server has subscribed the client.
 	if t == nil && f.Type == frame.Subscribed && f.Ref == 0 {
 		t = &topic{Topic: &follow.Topic{}}
 		c.topics[f.Topic] = t
 	} else if t == nil {
 		return follow.Ignore, nil
 	}
+
 	verdict, err := t.Take(f)
 	if verdict == follow.Hole {
 		c.subscribeLocked(f.Topic)
@@ -189,6 +204,7 @@ func (c *Client) handleTopicFrame(f *frame.Server, data []byte) error {
 	if verdict != follow.Deliver {
 		return err
 	}
+
 	switch f.Type {
 	case frame.Subscribed:
 		c.reportSubscribed(f)
@@ -203,6 +219,7 @@ func (c *Client) handleTopicFrame(f *frame.Server, data []byte) error {
 	case frame.Ephemeral:
 		c.count.ephemeral.Add(1)
 	}
+
 	if c.cfg.OnMessage != nil {
 		c.cfg.OnMessage(Message{
 			Topic:     f.Topic,
@@ -221,6 +238,7 @@ func (c *Client) reportSubscribed(f *frame.Server) {
 	if c.cfg.OnSubscribed != nil {
 		c.cfg.OnSubscribed(Subscribed{Topic: f.Topic, Kind: f.Kind, Epoch: f.Epoch, Offset: f.Offset, ByServer: f.Ref == 0})
 	}
+
 	switch f.Kind {
 	case frame.Fresh:
 		c.count.fresh.Add(1)

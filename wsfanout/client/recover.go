@@ -21,6 +21,7 @@ const (
 	stableTime = time.Minute
 )
 
+// errMoved ends an event stream so that a WebSocket takes its place.
 var errMoved = errors.New("client: returning to a WebSocket")
 
 // Wake tells the client that the network has changed or the device has woken up. A client that
@@ -30,6 +31,7 @@ func (c *Client) Wake() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	wake.Send(c.woken)
+
 	s := c.session
 	// An older hub responds to a ping with an error frame, and only after the pending calls.
 	if s == nil || (!s.hubTakesPings() && len(s.pending) > 0) {
@@ -48,6 +50,7 @@ type watchdog struct {
 	pinged  bool // a ping awaits its pong; frames from before it may have been buffered
 }
 
+// beginRead starts the timer for one read.
 func (w *watchdog) beginRead(silence time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,6 +68,8 @@ func (w *watchdog) endRead() {
 	w.timer.Stop()
 }
 
+// expectPong notes that a ping was sent or that its pong has arrived. In between, a read waits for
+// at most pongTimeout.
 func (w *watchdog) expectPong(on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -104,6 +109,7 @@ func (c *Client) trialLoop(ctx context.Context, s *session) {
 			return
 		}
 	}
+
 	for {
 		c.mu.Lock()
 		idle := len(s.pending) == 0
@@ -127,11 +133,13 @@ func (c *Client) tryWebSocket(ctx context.Context, base string) bool {
 	if err != nil {
 		return false
 	}
+
 	l, err := dialWebSocket(ctx, &c.cfg, u, header)
 	if err != nil {
 		return false
 	}
 	defer l.close()
+
 	if c.cfg.First != nil {
 		_ = l.write(ctx, packet{b: c.cfg.First()}) // the read reports a failure
 	}

@@ -22,6 +22,7 @@ type call struct {
 	items []Message // of a history call
 }
 
+// A result is the outcome of a call.
 type result struct {
 	data []byte
 	page HistoryPage
@@ -65,10 +66,12 @@ func (c *Client) refresh(ctx, tokenCtx context.Context) error {
 	} else if c.cfg.First != nil {
 		f.Token = string(c.cfg.First())
 	}
+
 	c.mu.Lock()
 	s := c.session
 	c.mu.Unlock()
 	err := c.call(ctx, f, nil).err
+
 	// Middleware checks the token of an event stream's POST requests, even if the hub cannot.
 	if e, ok := errors.AsType[*Error](err); s != nil && c.cfg.Token != nil && (err == nil || (ok && e.Code == frame.Unsupported)) {
 		if stream, ok := s.link.(*eventStream); ok {
@@ -78,6 +81,7 @@ func (c *Client) refresh(ctx, tokenCtx context.Context) error {
 	return err
 }
 
+// call sends a frame with data on the current session, and waits for the response.
 func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	c.mu.Lock()
 	s := c.session
@@ -88,6 +92,7 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	if closed {
 		return result{err: ErrClosed}
 	}
+
 	call := &call{
 		ref:        f.Ref,
 		refresh:    f.Type == frame.Refresh,
@@ -99,6 +104,7 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	} else {
 		call.packet.b = frame.Marshal(f)
 	}
+
 	if err := c.enqueue(s, call); err != nil {
 		return result{err: fmt.Errorf("client: %s: %w", f.Type, err)}
 	}
@@ -111,6 +117,7 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	case <-ctx.Done():
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		// A call that has not been sent is only removed. One that the hub has is canceled there, if possible.
 		switch queued := call.cost > 0 && s.hubTakesPings(); {
 		case queued && !call.cancelable: // It takes up room in the hub's queue until its response.
 		case s.removeLocked(call.ref) != nil && queued:
@@ -120,6 +127,7 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	}
 }
 
+// enqueue hands a call to the writer of s, provided that s is still the client's session.
 func (c *Client) enqueue(s *session, call *call) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -133,6 +141,7 @@ func (c *Client) enqueue(s *session, call *call) error {
 	default:
 		s.calls = append(s.calls, call)
 	}
+
 	s.pending[call.ref] = call
 	wake.Send(s.wake)
 	return nil
@@ -149,6 +158,7 @@ func (s *session) removeLocked(ref uint64) *call {
 	return call
 }
 
+// sendUrgentLocked queues a frame that is sent ahead of all others and without pacing.
 func (s *session) sendUrgentLocked(f frame.Client) {
 	s.urgent = append(s.urgent, packet{b: frame.Marshal(f)})
 	wake.Send(s.wake)
@@ -193,6 +203,7 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 	const overhead = 80 // type, ref and brackets
 	var f frame.Client
 	size := 0
+
 	flush := func() {
 		if size > 0 {
 			frames = append(frames, frame.Marshal(f))
@@ -208,12 +219,14 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 		}
 		size += n
 	}
+
 	f.Type = frame.Unsubscribe
 	for _, name := range s.unsubscribe {
 		reserve(len(frame.Marshal(name)) + len(","))
 		f.Names = append(f.Names, name)
 	}
 	flush()
+
 	f.Type, f.Ref = frame.Subscribe, s.ref
 	for _, name := range s.subscribe {
 		if t := c.topics[name]; t != nil && t.Ref == s.ref {
@@ -230,6 +243,7 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 		}
 	}
 	flush()
+
 	s.ref = 0
 	s.subscribe = nil
 	s.unsubscribe = nil

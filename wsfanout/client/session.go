@@ -30,11 +30,11 @@ type session struct {
 	link      link
 	transport Transport
 	base      string // the URL from Config.URLs
-	number    uint64
+	number    uint64 // counts the client's attempts to connect
 	end       context.CancelCauseFunc
 	wg        sync.WaitGroup
-	wake      chan struct{} // wakes the writer
-	expires   chan time.Duration
+	wake      chan struct{}      // wakes the writer
+	expires   chan time.Duration // passes the remaining life of the credentials to refreshLoop
 	watchdog  watchdog
 
 	// Only the reader sets these fields. It sets limits and binary before Client.session.
@@ -42,7 +42,7 @@ type session struct {
 	binary    bool          // the hub takes binary frames
 	ping      time.Duration // the hub's interval between pings, or 0
 	limits    *frame.Limits // nil for a hub of version 1
-	retry     time.Duration // the delay that a bye frame has asked for
+	retry     time.Duration // the delay that a bye frame has requested
 
 	// Client.mu guards the remaining fields.
 	ref         uint64 // the ref of the next subscribe frames; 0 while subscribe is empty
@@ -64,13 +64,16 @@ func (c *Client) connect(ctx context.Context, s *session) (err error) {
 	ctx, s.end = context.WithCancelCause(ctx)
 	silence := time.AfterFunc(dialTimeout, func() { s.end(errSilence) })
 	s.watchdog.timer = silence
+
 	defer func() {
+		// Prefer a close code from the hub to the cause for which this side ended the session.
 		if ctx.Err() != nil && websocket.CloseStatus(err) < 0 {
 			err = context.Cause(ctx)
 		}
-		if failed, ok := errors.AsType[*url.Error](err); ok { // it quotes the query, which may hold a token
+		if failed, ok := errors.AsType[*url.Error](err); ok { // It quotes the query, which may hold a token.
 			err = &url.Error{Op: failed.Op, URL: datasource.Redact(s.base), Err: failed.Err}
 		}
+
 		silence.Stop()
 		s.end(nil)
 		if s.link != nil {
@@ -79,6 +82,7 @@ func (c *Client) connect(ctx context.Context, s *session) (err error) {
 		c.endSession(s)
 		s.wg.Wait()
 	}()
+
 	if s.link, err = c.dial(ctx, s); err != nil {
 		return err
 	}
@@ -88,16 +92,19 @@ func (c *Client) connect(ctx context.Context, s *session) (err error) {
 			return err
 		}
 	}
+
 	for {
 		s.watchdog.beginRead(cmp.Or(c.cfg.Silence, max(defaultSilence, 3*s.ping+5*time.Second)))
 		p, err := s.link.read(ctx)
 		s.watchdog.endRead()
 		switch code := websocket.CloseStatus(err); {
+		// The hub has rejected the credentials (4001), the application has revoked or closed the connection (4003), or the client has a newer one (4009).
 		case code == 4001 || code == 4003 || code == 4009:
 			return fmt.Errorf("%w: %w", ErrRefused, err)
 		case err != nil:
 			return err
 		}
+
 		c.count.frames.Add(1)
 		if err := c.handleFrame(ctx, s, p); err != nil {
 			return err
@@ -105,11 +112,13 @@ func (c *Client) connect(ctx context.Context, s *session) (err error) {
 	}
 }
 
+// dial opens the link of a session.
 func (c *Client) dial(ctx context.Context, s *session) (link, error) {
 	q := url.Values{"client": {c.id}, "count": {strconv.FormatUint(s.number, 10)}}
 	if s.transport == WebSocket {
 		q.Set("binary", "1")
 	}
+
 	u, header, err := c.request(ctx, s.base, q)
 	if err != nil {
 		return nil, err
@@ -126,6 +135,7 @@ func (c *Client) request(ctx context.Context, base string, params url.Values) (*
 	if err != nil {
 		return nil, nil, err
 	}
+
 	q := u.Query()
 	maps.Copy(q, params)
 	q.Set("protocol", strconv.Itoa(frame.Version))
@@ -133,6 +143,7 @@ func (c *Client) request(ctx context.Context, base string, params url.Values) (*
 	if header == nil {
 		header = http.Header{}
 	}
+
 	if c.cfg.Token != nil {
 		token, err := c.cfg.Token(ctx)
 		if err != nil {
@@ -141,6 +152,7 @@ func (c *Client) request(ctx context.Context, base string, params url.Values) (*
 		q.Set("auth", "bearer")
 		header.Set("Authorization", "Bearer "+token)
 	}
+
 	u.RawQuery = q.Encode()
 	return u, header, nil
 }
@@ -155,6 +167,7 @@ func (c *Client) endSession(s *session) {
 		t.Live = false
 		t.Ref = 0
 	}
+
 	for ref, call := range s.pending {
 		call.done <- result{err: ErrUncertain}
 		delete(s.pending, ref)

@@ -26,6 +26,7 @@ func (c *Client) writeLoop(ctx context.Context, s *session) {
 			call = s.nextCallLocked()
 		}
 		c.mu.Unlock()
+
 		for _, b := range changes {
 			if !w.pace(ctx, len(b)) || !w.write(ctx, packet{b: b}) {
 				return
@@ -34,6 +35,7 @@ func (c *Client) writeLoop(ctx context.Context, s *session) {
 		if call != nil && !w.sendCall(ctx, call) {
 			return
 		}
+
 		if len(changes) == 0 && call == nil {
 			select {
 			case <-s.wake:
@@ -53,6 +55,7 @@ type writer struct {
 	count, volume pacer
 }
 
+// write sends a frame at once, and ends the session if that fails.
 func (w *writer) write(ctx context.Context, p packet) bool {
 	err := w.s.link.write(ctx, p)
 	if err != nil {
@@ -62,11 +65,13 @@ func (w *writer) write(ctx context.Context, p packet) bool {
 	return err == nil
 }
 
+// sendUrgent sends the urgent frames that are queued.
 func (w *writer) sendUrgent(ctx context.Context) bool {
 	w.mu.Lock()
 	urgent := w.s.urgent
 	w.s.urgent = nil
 	w.mu.Unlock()
+
 	for _, p := range urgent {
 		if !w.write(ctx, p) {
 			return false
@@ -81,6 +86,7 @@ func (w *writer) pace(ctx context.Context, size int) bool {
 	if delay <= 0 {
 		return true
 	}
+
 	for due := time.After(delay); w.sendUrgent(ctx); {
 		select {
 		case <-due:
@@ -99,6 +105,7 @@ func (w *writer) sendCall(ctx context.Context, call *call) bool {
 	if w.s.limits != nil && !w.pace(ctx, len(call.packet.b)) {
 		return false
 	}
+
 	w.mu.Lock()
 	wanted := w.s.pending[call.ref] == call
 	if wanted {
@@ -106,6 +113,7 @@ func (w *writer) sendCall(ctx context.Context, call *call) bool {
 		w.s.inFlight += call.cost
 	}
 	w.mu.Unlock()
+
 	return !wanted || w.write(ctx, call.packet)
 }
 
@@ -115,6 +123,8 @@ type pacer struct {
 	caughtUpAt time.Time // when everything sent so far would be sent at the rate
 }
 
+// delay accounts for n units, and returns how long to wait before sending them. The result is not
+// positive if they may be sent now.
 func (p *pacer) delay(n, perSecond int) time.Duration {
 	now := time.Now()
 	if p.caughtUpAt.Before(now) {

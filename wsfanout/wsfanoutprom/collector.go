@@ -29,6 +29,7 @@ func NewCollector(h Source, labels prometheus.Labels) prometheus.Collector {
 	})
 }
 
+// metrics adds the metrics that come from Stats to t.
 func metrics(t *prom.Table, s wsfanout.Stats) {
 	t.Gauge("settled", "1 while take-over and copies are complete, as far as this node is concerned: the next failure may come.", prom.Bool(s.Settled))
 	t.Gauge("homes", "Partitions, out of 1,024, that this node leads.", float64(s.Homes))
@@ -42,6 +43,7 @@ func metrics(t *prom.Table, s wsfanout.Stats) {
 	t.Gauge("ring_bytes", "Memory of retained messages, topics and publish IDs.", float64(s.RingBytes))
 	t.Gauge("topic_bytes", "The part of ring_bytes that topics use.", float64(s.TopicBytes))
 	t.Gauge("id_bytes", "The part of ring_bytes that publish IDs use.", float64(s.IDBytes))
+
 	t.Counter("evicted_ids_total", "Publish IDs forgotten early for lack of memory. A repeated publish may then appear twice; raise MaxMemory.", float64(s.EvictedIDs))
 	t.Counter("published_total", "Publishes on this node.", float64(s.Published))
 	t.Counter("acknowledged_total", "Publishes on this node that were acknowledged.", float64(s.Acked))
@@ -56,6 +58,7 @@ func metrics(t *prom.Table, s wsfanout.Stats) {
 	t.Counter("epochs_total", "Takeovers that began a new epoch.", float64(s.Epochs))
 	t.Counter("repairs_total", "Subscriptions renewed because a peer's message was out of sequence. Clients are not affected.", float64(s.Repairs))
 	t.Counter("home_requests_total", "Subscriptions and queries that this node sent to topic leaders.", float64(s.Asked))
+
 	subscriptions := t.Counters("subscriptions_total", "Answers to subscriptions: begun anew, or gone on without a hole. Those with a hole are in gaps_total.", "answer")
 	subscriptions(float64(s.Fresh), "fresh")
 	subscriptions(float64(s.Resumed), "resumed")

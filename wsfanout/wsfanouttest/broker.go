@@ -40,6 +40,7 @@ type follower struct {
 	busy   bool
 }
 
+// push queues an entry, and starts a goroutine to deliver it unless one is running.
 func (f *follower) push(e wsfanout.Entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -58,6 +59,7 @@ func (f *follower) deliver() {
 			f.mu.Unlock()
 			return
 		}
+
 		e := f.queue[0]
 		f.queue = f.queue[1:]
 		f.mu.Unlock()
@@ -102,6 +104,7 @@ func (b *Broker) Follow(_ context.Context, topic string, fn func(wsfanout.Entry)
 	if b.broken {
 		return nil, errBroken
 	}
+
 	f := &follower{fn: fn, onLoss: onLoss}
 	b.follow[f] = topic
 	return func() {
@@ -118,6 +121,7 @@ func (b *Broker) Read(_ context.Context, topic string, after uint64) (wsfanout.L
 	if b.broken {
 		return wsfanout.Log{}, errBroken
 	}
+
 	l := wsfanout.Log{ID: "memory", Oldest: b.oldest, Newest: b.newest}
 	for _, e := range b.all {
 		if e.topic == topic && e.Number > after {
@@ -144,6 +148,7 @@ func (b *Broker) Append(_ context.Context, store, topic, id string, after uint64
 	if store != "memory" {
 		return wsfanout.Entry{}, false, wsfanout.ErrMoved
 	}
+
 	last := uint64(0)
 	for _, e := range b.all {
 		if e.topic != topic {
@@ -157,6 +162,7 @@ func (b *Broker) Append(_ context.Context, store, topic, id string, after uint64
 	if last != after {
 		return wsfanout.Entry{}, false, wsfanout.ErrMoved
 	}
+
 	b.newest++
 	e := wsfanout.Entry{Number: b.newest, Data: slices.Clone(data)}
 	b.all = append(b.all, brokerEntry{e, topic, id})
@@ -175,6 +181,7 @@ func (b *Broker) Send(_ context.Context, topic string, data []byte) error {
 	return nil
 }
 
+// fanOut passes an entry to the topic's followers. The caller holds b.mu.
 func (b *Broker) fanOut(topic string, e wsfanout.Entry) {
 	for f, t := range b.follow {
 		if t == topic {
@@ -201,6 +208,7 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		require.Greater(t, e.Number, after)
 		return e.Number
 	}
+
 	t.Run("log", func(t *testing.T) {
 		b := open(t)
 		l, err := b.Read(ctx, "a", 0)
@@ -209,6 +217,7 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		require.NotEmpty(t, l.ID)
 		require.Equal(t, uint64(1), l.Oldest)
 		require.Zero(t, l.Newest)
+
 		one := appendTo(t, b, "a", "1", 0)
 		other := appendTo(t, b, "b c.*>é", "1", 0)
 		two := appendTo(t, b, "a", "2", one)
@@ -216,12 +225,14 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		require.NoError(t, err)
 		require.Equal(t, []wsfanout.Entry{{Number: one, Data: []byte("a1")}, {Number: two, Data: []byte("a2")}}, l.Entries)
 		require.Equal(t, two, l.Newest)
+
 		l, err = b.Read(ctx, "a", one)
 		require.NoError(t, err)
 		require.Equal(t, []wsfanout.Entry{{Number: two, Data: []byte("a2")}}, l.Entries)
 		l, err = b.Read(ctx, "a", two)
 		require.NoError(t, err)
 		require.Empty(t, l.Entries)
+
 		l, err = b.Last(ctx, "b c.*>é")
 		require.NoError(t, err)
 		require.Equal(t, []wsfanout.Entry{{Number: other, Data: []byte("b c.*>é1")}}, l.Entries)
@@ -229,11 +240,13 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		require.NoError(t, err)
 		require.Empty(t, l.Entries)
 	})
+
 	t.Run("moved and again", func(t *testing.T) {
 		b := open(t)
 		one := appendTo(t, b, "a", "1", 0)
 		l, err := b.Last(ctx, "a")
 		require.NoError(t, err)
+
 		for why, try := range map[string]struct {
 			store, topic string
 			after        uint64
@@ -241,6 +254,7 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 			_, _, err = b.Append(ctx, try.store, try.topic, "2", try.after, []byte("x"))
 			require.ErrorIs(t, err, wsfanout.ErrMoved, why)
 		}
+
 		two := appendTo(t, b, "a", "2", one)
 		for _, after := range []uint64{0, one, two} {
 			e, again, err := b.Append(ctx, l.ID, "a", "1", after, []byte("other"))
@@ -252,14 +266,17 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 				require.NotEqual(t, two, after, "behind the last one the ID decides")
 			}
 		}
+
 		appendTo(t, b, "b", "1", 0) // The same ID in another topic is no duplicate.
 	})
+
 	t.Run("batch", func(t *testing.T) {
 		b := open(t)
 		batcher, ok := b.(wsfanout.BatchAppender)
 		if !ok {
 			return // the interface is optional
 		}
+
 		one := appendTo(t, b, "a", "known", 0)
 		l, err := b.Last(ctx, "a")
 		require.NoError(t, err)
@@ -268,11 +285,13 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		for i := range 20 {
 			ids, data = append(ids, fmt.Sprint(i)), append(data, fmt.Append(nil, i))
 		}
+
 		n, _, err := batcher.AppendBatch(ctx, l.ID, "a", ids, 0, data)
 		require.Zero(t, n, "the log is not empty")
 		if err != nil {
 			require.ErrorIs(t, err, wsfanout.ErrMoved)
 		}
+
 		ids[15] = "known"
 		n, last, err := batcher.AppendBatch(ctx, l.ID, "a", ids, one, data)
 		require.NoError(t, err)
@@ -283,6 +302,7 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		for i, e := range l.Entries {
 			require.Equal(t, data[i], e.Data)
 		}
+
 		if n > 0 {
 			require.Equal(t, l.Entries[n-1].Number, last)
 			_, again, err := b.Append(ctx, l.ID, "a", ids[n-1], last, data[n-1])
@@ -290,15 +310,18 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 			require.True(t, again, "the IDs of a batch are remembered")
 		}
 	})
+
 	t.Run("sequence", func(t *testing.T) {
 		b := open(t)
 		s, ok := b.(wsfanout.Sequencer)
 		if !ok {
 			return // the interface is optional
 		}
+
 		empty, err := b.Last(ctx, "a")
 		require.NoError(t, err)
 		appendTo(t, b, "b", "1", 0)
+
 		var offsets []uint64
 		for _, ids := range [][]string{{"1", "2", "1"}, {"2", "3", "1"}} {
 			all, err := s.AppendNext(ctx, "a", ids, [][]byte{[]byte("x"), []byte("\xff\x00"), nil}, time.Hour)
@@ -309,11 +332,13 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 			}
 		}
 		require.Equal(t, []uint64{1, 2, 1, 2, 3, 1}, offsets)
+
 		l, err := b.Read(ctx, "a", 1)
 		require.NoError(t, err)
 		data := []byte(l.ID + "\xff\x00")
 		require.Equal(t, []wsfanout.Entry{{Number: 2, Data: data}, {Number: 3, Data: data}}, l.Entries)
 	})
+
 	t.Run("one winner", func(t *testing.T) {
 		b := open(t)
 		const writers, each = 4, 25
@@ -338,16 +363,19 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 				}
 			})
 		}
+
 		all.Wait()
 		l, err := b.Read(ctx, "a", 0)
 		require.NoError(t, err)
 		require.Len(t, l.Entries, writers*each)
 	})
+
 	t.Run("follow", func(t *testing.T) {
 		b := open(t)
 		got := make(chan wsfanout.Entry, 100)
 		stop, err := b.Follow(ctx, "a", func(e wsfanout.Entry) { got <- e }, func() {})
 		require.NoError(t, err)
+
 		last := uint64(0)
 		appendTo(t, b, "b", "1", 0)
 		for i := range 20 {
@@ -355,6 +383,7 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		}
 		require.NoError(t, b.Send(ctx, "a", []byte("fleeting")))
 		require.NoError(t, b.Send(ctx, "b", []byte("not here")))
+
 		next := func() wsfanout.Entry {
 			select {
 			case e := <-got:
@@ -364,6 +393,7 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 				return wsfanout.Entry{}
 			}
 		}
+
 		before := uint64(0)
 		fleeting := 0
 		for i := range 21 {

@@ -41,6 +41,7 @@ type Transport struct {
 	paused   bool
 }
 
+// A queue holds the messages from one node to another.
 type queue struct {
 	items []message
 	cond  *sync.Cond // uses Network.mu
@@ -72,6 +73,7 @@ func (n *Network) Join(name string) *Transport {
 		handlers: map[string]func(context.Context, string, []byte) ([]byte, error){},
 		notify:   map[chan<- struct{}]int{},
 	}
+
 	t.fates[t.id] = "alive"
 	for _, o := range n.nodes {
 		if !o.dead {
@@ -79,6 +81,7 @@ func (n *Network) Join(name string) *Transport {
 			t.fates[o.id] = "alive"
 		}
 	}
+
 	n.nodes = append(n.nodes, t)
 	for _, o := range n.nodes {
 		o.changed()
@@ -168,6 +171,7 @@ func (n *Network) setPaused(t *Transport, on bool) {
 	n.wake()
 }
 
+// changed signals the channels of Notify. The caller holds net.mu.
 func (t *Transport) changed() {
 	for c := range t.notify {
 		wake.Send(c)
@@ -237,12 +241,14 @@ func (t *Transport) Post(ctx context.Context, to, topic string, payload []byte) 
 	if t.dead {
 		return nil
 	}
+
 	q := t.queues[to]
 	if q == nil {
 		q = &queue{cond: sync.NewCond(&n.mu)}
 		t.queues[to] = q
 		n.wg.Go(func() { t.deliver(n.nodes[i], q) })
 	}
+
 	q.items = append(q.items, message{topic, slices.Clone(payload)})
 	q.cond.Signal()
 	return nil
@@ -262,6 +268,7 @@ func (t *Transport) deliver(to *Transport, q *queue) {
 			q.items = nil
 			return
 		}
+
 		m := q.items[0]
 		q.items = q.items[1:]
 		fn := to.handlers[m.topic]

@@ -51,10 +51,12 @@ func Start(t testing.TB, cfg wsfanout.Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
+
 	hub, err := wsfanout.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Server{Hub: hub, stop: cancel, done: make(chan struct{}), http: httptest.NewServer(hub)}
 	s.URL = s.http.URL
@@ -65,11 +67,13 @@ func Start(t testing.TB, cfg wsfanout.Config) *Server {
 			t.Error(err)
 		}
 	})
+
 	t.Cleanup(func() {
 		s.Kill()
 		run.Wait()
 		s.http.Close()
 	})
+
 	wait(t, "the hub serves", func() bool { return hub.Check(ctx) == nil })
 	return s
 }
@@ -117,6 +121,7 @@ func ListenWith(t testing.TB, cfg client.Config) *Listener {
 		cfg.MinRetry = 20 * time.Millisecond
 		cfg.MaxRetry = 500 * time.Millisecond
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	c, err := client.Dial(ctx, cfg)
@@ -125,6 +130,7 @@ func ListenWith(t testing.TB, cfg client.Config) *Listener {
 	}
 	l.Client = c
 	t.Cleanup(func() { _ = c.Close() })
+
 	topics := map[string]bool{}
 	for _, name := range cfg.Topics {
 		topics[name] = true

@@ -20,6 +20,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 		t.Cleanup(cancel)
 		return ctx
 	}
+
 	t.Run("Names", func(t *testing.T) {
 		all := open(t, 3)
 		var ids []string
@@ -30,6 +31,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 		if len(slices.Compact(slices.Clone(ids))) != 3 || ids[0] == "" {
 			t.Fatalf("IDs %q: each process has one of its own", ids)
 		}
+
 		for _, a := range all {
 			wait(t, "all see each other", func() bool { return slices.Equal(a.Alive(), ids) })
 			for _, id := range ids {
@@ -42,6 +44,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 			}
 		}
 	})
+
 	// Messages from Post and TryPost arrive once and in order, and the handler gets one at a time.
 	t.Run("Order", func(t *testing.T) {
 		all := open(t, 2)
@@ -60,6 +63,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 			inside.Add(-1)
 			return nil, nil
 		})()
+
 		buf := make([]byte, 4)
 		for i := range uint32(n) {
 			binary.BigEndian.PutUint32(buf, i)
@@ -70,6 +74,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 				t.Fatal(err)
 			}
 		}
+
 		wait(t, "all arrive", func() bool { mu.Lock(); defer mu.Unlock(); return len(got) >= n })
 		for i, x := range got {
 			if x != uint32(i) {
@@ -77,6 +82,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 			}
 		}
 	})
+
 	t.Run("Bulk", func(t *testing.T) {
 		all := open(t, 2)
 		got := make(chan int, 1)
@@ -84,6 +90,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 			got <- len(p)
 			return nil, nil
 		})()
+
 		if err := all[0].PostBulk(ctx(t), all[1].ID(), "bulk", make([]byte, 4<<20)); err != nil {
 			t.Fatal(err)
 		}
@@ -96,6 +103,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 			t.Error("nothing arrives")
 		}
 	})
+
 	// Posting to an unknown node returns an error.
 	t.Run("Nobody", func(t *testing.T) {
 		a := open(t, 1)[0]
@@ -105,6 +113,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 			t.Error("a message to nobody was taken")
 		}
 	})
+
 	// A stopped handler gets no more messages, and Notify can be stopped.
 	t.Run("Stop", func(t *testing.T) {
 		all := open(t, 2)
@@ -115,6 +124,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 		}
 		wait(t, "it arrives", func() bool { return after.Load() == 1 })
 		stop()
+
 		seen := make(chan struct{}, 1)
 		defer all[1].Handle("next", func(context.Context, string, []byte) ([]byte, error) { seen <- struct{}{}; return nil, nil })()
 		_ = all[0].Post(ctx(t), all[1].ID(), "stop", nil)
@@ -125,6 +135,7 @@ func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transp
 		if after.Load() != 1 {
 			t.Error("a stopped handler ran")
 		}
+
 		// The channel has no receiver, and stopping must not block.
 		all[0].Notify(make(chan struct{}))()
 	})

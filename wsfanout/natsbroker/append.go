@@ -56,10 +56,12 @@ func (l *load) add(n int) int {
 func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint64, data []byte) (e wsfanout.Entry, again bool, err error) {
 	ack, err := b.publish(ctx, store, topic, []string{id}, after, [][]byte{data})
 	if err == nil && ack.Duplicate {
+		// The ID is known. The caller needs the entry that was stored for it.
 		var first storedMessage
 		first, err = b.get(ctx, query{Seq: ack.Sequence})
 		data = first.Data
 	}
+
 	if err != nil {
 		return e, false, appendError(topic, err)
 	}
@@ -73,16 +75,19 @@ func (b *Broker) AppendBatch(ctx context.Context, store, topic string, ids []str
 	if !state.batches {
 		return 0, 0, nil
 	}
+
 	if state.staged {
 		// Staging holds up all topics. It pays only while other appends do not keep the server
 		// busy.
 		least = minStaged + b.load.add(0)
 	}
+
 	for n = len(ids); n >= least; n /= 2 {
 		ack, err := b.publish(ctx, store, topic, ids[:n], after, data[:n])
 		if err == nil {
 			return n, ack.Sequence, nil
 		}
+		// A smaller batch may succeed after the first group of errors. After the second, the hub appends the messages singly.
 		switch codeOf(err) {
 		case codeBatchDuplicate, codeDuplicatePending, codeBatchTooLarge, codeBatchIncomplete:
 		case codeBatchDisabled, codeBatchHeader, codeBatchesInFlight:
@@ -94,6 +99,7 @@ func (b *Broker) AppendBatch(ctx context.Context, store, topic string, ids []str
 	return 0, 0, nil
 }
 
+// codeOf returns the server's code of an error, or 0.
 func codeOf(err error) jetstream.ErrorCode {
 	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return api.ErrorCode
@@ -105,6 +111,7 @@ func codeOf(err error) jetstream.ErrorCode {
 // another write is in flight. Older releases of nats.go have no name for it.
 const codeWrongLastSequenceInFlight jetstream.ErrorCode = 10164
 
+// appendError returns wsfanout.ErrMoved for a conflict, and otherwise adds the topic to err.
 func appendError(topic string, err error) error {
 	code := codeOf(err)
 	if errors.Is(err, wsfanout.ErrMoved) || code == jetstream.JSErrCodeStreamWrongLastSequence ||
@@ -119,6 +126,7 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 	if err := b.verify(ctx, false); err != nil {
 		return nil, err
 	}
+
 	b.load.add(1)
 	defer b.load.add(-1)
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > requestTimeout {
@@ -132,13 +140,16 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 	if len(ids) > 1 {
 		batch = nuid.Next()
 	}
+
 	var m *nats.Msg
 	for i, id := range ids {
+		// Each message is sent in the next iteration, so that the last remains to be sent as the request.
 		if m != nil {
 			if err := b.cfg.Conn.PublishMsg(m); err != nil {
 				return nil, err
 			}
 		}
+
 		sum := sha256.Sum256([]byte(topic + "\x00" + id))
 		m = &nats.Msg{
 			Subject: subject,
@@ -155,11 +166,14 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 			m.Header.Set("Nats-Batch-Sequence", strconv.Itoa(i+1))
 		}
 	}
+
 	if len(ids) > 1 {
 		m.Header.Set("Nats-Batch-Commit", "1")
 	}
+
 	reply, err := b.requests.request(ctx, m)
 	if errors.Is(err, nats.ErrNoResponders) {
+		// The subject contains the store's ID, so no stream responds if the store was replaced.
 		if s, err := b.info(ctx); err == nil && storeOf(&s.CachedInfo().Config) != store {
 			return nil, wsfanout.ErrMoved
 		}
@@ -167,6 +181,7 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 	if err != nil {
 		return nil, err
 	}
+
 	ack, err := parseAck(reply.Data)
 	if err == nil && !ack.Duplicate {
 		b.rollback.observe(storedMessage{Subject: subject, Seq: ack.Sequence, Data: m.Data})
@@ -185,6 +200,7 @@ func parseAck(data []byte) (*jetstream.PubAck, error) {
 			}
 		}
 	}
+
 	var response struct {
 		jetstream.PubAck
 		Error *jetstream.APIError `json:"error"`

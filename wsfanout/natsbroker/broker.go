@@ -52,10 +52,12 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		return nil, err
 	}
 	cfg.Stream = cmp.Or(cfg.Stream, "NINES")
+
 	js, err := jetstream.NewWithAPIPrefix(cfg.Conn, cfg.apiPrefix())
 	if err != nil {
 		return nil, fmt.Errorf("natsbroker: %w", err)
 	}
+
 	b := &Broker{cfg: cfg, js: js, requests: newPipeline(cfg.Conn), follow: map[*follower]struct{}{}}
 	b.rollback.verifying = make(chan struct{}, 1)
 	s, err := b.open(ctx)
@@ -63,6 +65,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		return nil, fmt.Errorf("natsbroker: cannot create or update stream %q (%w): %s", cfg.Stream, err, openRemedy(&cfg, err))
 	}
 	b.recordState(s.CachedInfo())
+
 	b.status = cfg.Conn.StatusChanged(nats.CONNECTED, nats.RECONNECTING)
 	b.maxPayload.Store(cfg.Conn.MaxPayload())
 	ctx, b.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -121,15 +124,18 @@ func (b *Broker) monitor(ctx context.Context) {
 	var queue []*follower
 	failed := false
 	batched := b.state().batches
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		b.maxPayload.Store(b.cfg.Conn.MaxPayload())
 		err := b.verify(ctx, true)
 		if err == nil {
+			// Check some followers at each tick, and continue with the others at the next.
 			limit := sweepLimit
 			if failed || len(queue) == 0 {
 				queue = b.followers()
@@ -143,6 +149,7 @@ func (b *Broker) monitor(ctx context.Context) {
 		if failed {
 			continue
 		}
+
 		// An older version of this package turns batches off whenever it opens the stream.
 		if batched && !b.state().batches {
 			if s, err := b.open(ctx); err == nil {
@@ -153,6 +160,7 @@ func (b *Broker) monitor(ctx context.Context) {
 	}
 }
 
+// token encodes a topic as one token of a subject.
 func token(topic string) string { return base64.RawURLEncoding.EncodeToString([]byte(topic)) }
 
 // storeSubject returns the subject under which a topic is stored.

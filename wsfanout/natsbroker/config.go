@@ -54,6 +54,7 @@ func (c *Config) validate() error {
 	if c.Conn == nil {
 		errs = append(errs, errors.New("Config.Conn is nil: give a connection from nats.Connect"))
 	}
+
 	if c.Stream != "" && !streamName.MatchString(c.Stream) {
 		errs = append(errs, fmt.Errorf("Config.Stream is %q: give 1 to 64 letters, digits, dashes and underscores", c.Stream))
 	}
@@ -66,6 +67,7 @@ func (c *Config) validate() error {
 	if c.Domain != "" && c.APIPrefix != "" {
 		errs = append(errs, errors.New("Config has both Domain and APIPrefix: set only one"))
 	}
+
 	if c.Replicas < 0 || c.Replicas > 5 {
 		errs = append(errs, fmt.Errorf("Config.Replicas is %d: give 1 to 5", c.Replicas))
 	}
@@ -77,6 +79,7 @@ func (c *Config) validate() error {
 			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive one", name, n))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("natsbroker: invalid configuration:\n%w", err)
 	}
@@ -106,6 +109,7 @@ func (c *Config) apply(s jetstream.StreamConfig) jetstream.StreamConfig {
 	if c.Memory {
 		s.Storage = jetstream.MemoryStorage
 	}
+
 	s.Duplicates = max(s.Duplicates, duplicateWindow)
 	if s.MaxAge != 0 {
 		s.MaxAge = max(s.MaxAge, s.Duplicates) // the server refuses a shorter one

@@ -28,9 +28,10 @@ type follower struct {
 	mu       sync.Mutex
 	prefix   string // the subject prefix of the store that the numbers below refer to
 	received uint64 // the last sequence number received
-	covered  uint64 // the hub has received, or been told to read, every message up to this one
+	covered  uint64 // the hub has received every message up to this one, or knows that it must read
 }
 
+// useStoreLocked forgets the numbers if the store has changed.
 func (f *follower) useStoreLocked(prefix string) {
 	if f.prefix != prefix {
 		f.prefix = prefix
@@ -64,9 +65,11 @@ func (f *follower) cover(prefix string, seq uint64) uint64 {
 func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entry), onLoss func()) (func(), error) {
 	state := b.state()
 	f := &follower{token: token(topic), onLoss: onLoss, prefix: b.storeSubject(state.store, ""), covered: state.newest}
+
 	dropped := 0
 	sub, err := b.cfg.Conn.Subscribe(b.liveSubject(f.token), func(m *nats.Msg) {
 		e := wsfanout.Entry{Data: m.Data}
+		// A stored message has its number in a header. A message of Send has none.
 		if n := m.Header.Get(nats.JSSequence); n != "" {
 			e.Number, _ = strconv.ParseUint(n, 10, 64)
 			if e.Number == 0 {
@@ -79,6 +82,7 @@ func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entr
 			b.rollback.observe(s)
 		}
 		fn(e)
+
 		// The client library drops messages when its queue is full.
 		if n, err := m.Sub.Dropped(); err == nil && n > dropped {
 			dropped = n
@@ -89,6 +93,7 @@ func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entr
 		return nil, fmt.Errorf("natsbroker: follow %q: %w", topic, err)
 	}
 	f.sub = sub
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout) // FlushWithContext needs a deadline
 	defer cancel()
 	// The server must know of the subscription before the hub reads the log.
@@ -96,6 +101,7 @@ func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entr
 		_ = sub.Unsubscribe()
 		return nil, fmt.Errorf("natsbroker: follow %q: %w", topic, err)
 	}
+
 	b.mu.Lock()
 	b.follow[f] = struct{}{}
 	b.mu.Unlock()
@@ -126,12 +132,14 @@ func (b *Broker) sweep(ctx context.Context, queue []*follower, limit int) ([]*fo
 	prefix := b.storeSubject(state.store, "")
 	var due []*follower
 	for ; len(queue) > 0 && len(due) < limit; queue = queue[1:] {
+		// A follower needs no check if it is up to date, or still has messages to handle.
 		f := queue[0]
 		pending, _, err := f.sub.Pending()
 		if err == nil && pending == 0 && f.cover(prefix, 0) < state.newest {
 			due = append(due, f)
 		}
 	}
+
 	var wg sync.WaitGroup
 	errs := make([]error, min(sweepWorkers, len(due)))
 	for w := range errs {

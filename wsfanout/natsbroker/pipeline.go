@@ -55,6 +55,7 @@ func (p *pipeline) request(ctx context.Context, m *nats.Msg) (*nats.Msg, error) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	c := &call{ctx: ctx, request: m, done: make(chan struct{})}
 	first, err := p.enqueue(c)
 	if errors.Is(err, errPipelineClosed) {
@@ -62,10 +63,12 @@ func (p *pipeline) request(ctx context.Context, m *nats.Msg) (*nats.Msg, error) 
 	} else if err != nil {
 		return nil, err
 	}
+
 	if first {
 		runtime.Gosched() // lets the callers that are ready to run join the queue
 		p.send()
 	}
+
 	select {
 	case <-c.done:
 	case <-ctx.Done():
@@ -82,12 +85,14 @@ func (p *pipeline) enqueue(c *call) (first bool, err error) {
 	if p.closed {
 		return false, errPipelineClosed
 	}
+
 	if p.sub == nil {
 		if p.sub, err = p.conn.Subscribe(p.inbox+"*", p.receive); err != nil {
 			return false, err
 		}
 		p.sub.SetClosedHandler(func(string) { p.failAll() })
 	}
+
 	p.lastID++
 	c.request.Reply = p.inbox + strconv.FormatUint(p.lastID, 36)
 	p.pending[c.request.Reply] = c
@@ -105,6 +110,7 @@ func (p *pipeline) send() {
 	calls := p.queue
 	p.queue = nil
 	p.mu.Unlock()
+
 	for _, c := range calls {
 		if c.ctx.Err() != nil {
 			continue
@@ -115,6 +121,7 @@ func (p *pipeline) send() {
 	}
 }
 
+// receive ends the call to which a message responds. Status 503 means that there is no responder.
 func (p *pipeline) receive(m *nats.Msg) {
 	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
 		p.finish(m.Subject, nil, nats.ErrNoResponders)
@@ -130,6 +137,7 @@ func (p *pipeline) finish(reply string, response *nats.Msg, err error) {
 	delete(p.pending, reply)
 	p.unsubscribeIfUnusedLocked()
 	p.mu.Unlock()
+
 	if c != nil {
 		c.response = response
 		c.err = err
@@ -143,6 +151,7 @@ func (p *pipeline) failAll() {
 	p.closed = true
 	replies := slices.Collect(maps.Keys(p.pending))
 	p.mu.Unlock()
+
 	for _, reply := range replies {
 		p.finish(reply, nil, nats.ErrConnectionClosed)
 	}
@@ -156,6 +165,8 @@ func (p *pipeline) close() {
 	p.unsubscribeIfUnusedLocked()
 }
 
+// unsubscribeIfUnusedLocked ends the subscription to responses after close, once no call waits for
+// one.
 func (p *pipeline) unsubscribeIfUnusedLocked() {
 	if p.closed && p.sub != nil && len(p.pending) == 0 {
 		_ = p.sub.Unsubscribe() // fails only if the subscription has ended

@@ -37,12 +37,15 @@ func (b *Broker) verified(ctx context.Context) (jetstream.Stream, error) {
 		if err := b.verify(ctx, false); err != nil {
 			return nil, err
 		}
+
 		store := b.state().store
 		seen := b.rollback.newest(b.storeSubject(store, ""))
 		s, err := b.infos.get(ctx, b.info)
 		if err != nil {
 			return nil, err
 		}
+
+		// A stream that ends before a message that this process has seen may have been rolled back.
 		if info := s.CachedInfo(); storeOf(&info.Config) != store || info.State.LastSeq >= seen {
 			return s, nil
 		}
@@ -50,6 +53,7 @@ func (b *Broker) verified(ctx context.Context) (jetstream.Stream, error) {
 	}
 }
 
+// last returns the log of a topic with only its last entry, and the stream that it came from.
 func (b *Broker) last(ctx context.Context, topic string) (l wsfanout.Log, s jetstream.Stream, err error) {
 	if s, err = b.verified(ctx); err != nil {
 		return l, nil, err
@@ -59,10 +63,12 @@ func (b *Broker) last(ctx context.Context, topic string) (l wsfanout.Log, s jets
 	if info.State.Msgs == 0 {
 		l.Oldest = l.Newest + 1
 	}
+
 	m, err := b.get(ctx, query{Last: b.storeSubject(l.ID, token(topic))})
 	if err != nil || m.Seq == 0 {
 		return l, s, err
 	}
+
 	b.rollback.observe(m)
 	l.Newest = max(l.Newest, m.Seq)
 	l.Entries = []wsfanout.Entry{{Number: m.Seq, Data: m.Data}}
@@ -78,6 +84,7 @@ func (b *Broker) Read(ctx context.Context, topic string, after uint64) (wsfanout
 		} else {
 			subject := b.storeSubject(l.ID, token(topic))
 			span := hint.TakeSpan(ctx)
+			// If only a span is wanted, find its start instead of reading all entries before it.
 			if span.From > minSkipped || (span.From > 1 && span.Count > 0) {
 				after, err = b.seek(ctx, subject, span, max(after, l.Oldest-1), last)
 			}
@@ -86,6 +93,7 @@ func (b *Broker) Read(ctx context.Context, topic string, after uint64) (wsfanout
 			}
 		}
 	}
+
 	if err != nil {
 		return wsfanout.Log{}, fmt.Errorf("natsbroker: read %q: %w", topic, err)
 	}
@@ -129,6 +137,7 @@ func readRange(ctx context.Context, s jetstream.Stream, subject string, after, l
 	}
 	// If this fails, the consumer expires.
 	defer func() { _ = s.DeleteConsumer(ctx, c.CachedInfo().Name) }()
+
 	var entries []wsfanout.Entry
 	for {
 		batch, err := c.Fetch(int(min(maxFetch, count-uint64(len(entries)), max(1, c.CachedInfo().NumPending))), jetstream.FetchContext(ctx))
@@ -141,6 +150,7 @@ func readRange(ctx context.Context, s jetstream.Stream, subject string, after, l
 				return nil, err
 			}
 			entries = append(entries, wsfanout.Entry{Number: meta.Sequence.Stream, Data: m.Data()})
+			// The consumer numbers its deliveries, so a hole shows that one was lost.
 			if meta.Sequence.Consumer != uint64(len(entries)) {
 				return nil, errSkipped
 			}
@@ -148,6 +158,7 @@ func readRange(ctx context.Context, s jetstream.Stream, subject string, after, l
 				return entries, nil
 			}
 		}
+
 		if err := batch.Error(); err != nil {
 			return nil, err
 		}

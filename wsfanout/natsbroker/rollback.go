@@ -33,6 +33,8 @@ type rollbackDetector struct {
 	lastVerified progress        // the state of the stream at the last verification
 }
 
+// A progress is the end of the stream, and the message that was verified against it. While it stays
+// the same, that message needs no further check.
 type progress struct {
 	verified, seq uint64
 	time          int64
@@ -44,68 +46,73 @@ const maxPinned = 16
 // probeToken is not valid base64, so it is the subject of no topic.
 const probeToken = "-"
 
+// prefixOf returns a subject without its last token, which leaves the part that names the store.
 func prefixOf(subject string) string { return subject[:strings.LastIndexByte(subject, '.')+1] }
 
 // observe records a message that the stream has stored.
-func (w *rollbackDetector) observe(m storedMessage) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if m.Seq > w.latest.Seq || prefixOf(m.Subject) != prefixOf(w.latest.Subject) {
-		w.latest = m
+func (d *rollbackDetector) observe(m storedMessage) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if m.Seq > d.latest.Seq || prefixOf(m.Subject) != prefixOf(d.latest.Subject) {
+		d.latest = m
 	}
 }
 
 // newest returns the highest sequence number seen in the store with this subject prefix.
-func (w *rollbackDetector) newest(prefix string) uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if prefixOf(w.latest.Subject) != prefix {
+func (d *rollbackDetector) newest(prefix string) uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if prefixOf(d.latest.Subject) != prefix {
 		return 0
 	}
-	return w.latest.Seq
+	return d.latest.Seq
 }
 
 // suspect requires a verification before the next read or append.
-func (w *rollbackDetector) suspect() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.suspected++
-	w.pinLocked()
+func (d *rollbackDetector) suspect() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.suspected++
+	d.pinLocked()
 }
 
-func (w *rollbackDetector) pinLocked() {
-	same := func(m storedMessage) bool { return m.Seq == w.latest.Seq && m.Subject == w.latest.Subject }
-	if w.latest.Seq != 0 && len(w.pinned) < maxPinned && !slices.ContainsFunc(w.pinned, same) {
-		w.pinned = append(w.pinned, w.latest)
+// pinLocked keeps latest for the next verification, even if newer messages replace it.
+func (d *rollbackDetector) pinLocked() {
+	same := func(m storedMessage) bool { return m.Seq == d.latest.Seq && m.Subject == d.latest.Subject }
+	if d.latest.Seq != 0 && len(d.pinned) < maxPinned && !slices.ContainsFunc(d.pinned, same) {
+		d.pinned = append(d.pinned, d.latest)
 	}
 }
 
-func (w *rollbackDetector) needsVerification() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.suspected != w.cleared
+func (d *rollbackDetector) needsVerification() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.suspected != d.cleared
 }
 
 // verify checks that the stream still has the messages that this process has seen. Unless periodic
 // is set, it does so only after suspect.
 func (b *Broker) verify(ctx context.Context, periodic bool) error {
-	w := &b.rollback
-	if !periodic && !w.needsVerification() {
+	d := &b.rollback
+	if !periodic && !d.needsVerification() {
 		return nil
 	}
+
 	select {
-	case w.verifying <- struct{}{}:
-		defer func() { <-w.verifying }()
+	case d.verifying <- struct{}{}:
+		defer func() { <-d.verifying }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !periodic && !w.needsVerification() {
+	// The verification for which this call has waited may have been enough.
+	if !periodic && !d.needsVerification() {
 		return nil
 	}
-	w.mu.Lock()
-	w.pinLocked()
-	pinned, suspected, lastVerified := slices.Clone(w.pinned), w.suspected, w.lastVerified
-	w.mu.Unlock()
+
+	d.mu.Lock()
+	d.pinLocked()
+	pinned, suspected, lastVerified := slices.Clone(d.pinned), d.suspected, d.lastVerified
+	d.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -116,10 +123,12 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 	if err != nil {
 		return err
 	}
+
 	info := s.CachedInfo()
 	if err := b.accept(info); err != nil {
 		return err
 	}
+
 	now := progress{seq: info.State.LastSeq, time: info.State.LastTime.UnixNano()}
 	for _, m := range pinned {
 		now.verified = m.Seq
@@ -137,12 +146,13 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 			break
 		}
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.cleared = suspected
-	w.lastVerified = now
-	if w.suspected == suspected {
-		w.pinned = nil
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.cleared = suspected
+	d.lastVerified = now
+	if d.suspected == suspected {
+		d.pinned = nil
 	}
 	return nil
 }
@@ -155,6 +165,9 @@ func (b *Broker) lost(ctx context.Context, info *jetstream.StreamInfo, m storedM
 	if prefixOf(m.Subject) != prefix {
 		return false, nil // the store has been renewed already
 	}
+
+	// Only the leader acknowledges a message, so the number of a probe shows where the stream
+	// really ends.
 	if info.State.LastSeq < m.Seq {
 		ack, err := b.js.Publish(ctx, prefix+probeToken, nil)
 		if err != nil {
@@ -164,6 +177,7 @@ func (b *Broker) lost(ctx context.Context, info *jetstream.StreamInfo, m storedM
 			return true, nil
 		}
 	}
+
 	got, err := b.get(ctx, query{Seq: m.Seq})
 	if err != nil || got.Seq != 0 {
 		return got.Subject != m.Subject || !bytes.Equal(got.Data, m.Data), err

@@ -41,6 +41,7 @@ func (b *Broker) recordState(info *jetstream.StreamInfo) {
 		batches:  c.AllowAtomicPublish,
 		staged:   c.Replicas == 1 && c.Storage == jetstream.FileStorage,
 	}
+
 	b.mu.Lock()
 	changed := b.stream.store != s.store
 	b.stream = s
@@ -64,6 +65,7 @@ func (b *Broker) open(ctx context.Context) (jetstream.Stream, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		have := s.CachedInfo().Config
 		store := storeOf(&have)
 		if store == "" {
@@ -159,6 +161,7 @@ func (i *sharedInfo) get(ctx context.Context, request func(context.Context) (jet
 			close(c.done)
 			return c.stream, c.err
 		}
+
 		select {
 		case <-c.done:
 			if !c.abandoned {
@@ -186,12 +189,14 @@ func (i *sharedInfo) begin() {
 	i.mu.Lock()
 	previous := i.latest
 	i.mu.Unlock()
+
 	if previous != nil {
 		select {
 		case <-previous.done:
 		case <-time.After(maxInfoDelay):
 		}
 	}
+
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.latest = i.next
@@ -215,6 +220,7 @@ type query struct {
 	Next string `json:"next_by_subj,omitempty"`
 }
 
+// A storedMessage is a message in the stream.
 type storedMessage struct {
 	Subject string `json:"subject"`
 	Seq     uint64 `json:"seq"`
@@ -222,7 +228,7 @@ type storedMessage struct {
 }
 
 // get requests a message from the stream's leader. The result has Seq 0 if there is none.
-// jetstream.Stream.GetMsg would ask any replica if the operator has allowed direct gets.
+// jetstream.Stream.GetMsg would use any replica if the operator has allowed direct gets.
 func (b *Broker) get(ctx context.Context, q query) (storedMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -230,10 +236,12 @@ func (b *Broker) get(ctx context.Context, q query) (storedMessage, error) {
 	if err != nil {
 		return storedMessage{}, err
 	}
+
 	m, err := b.requests.request(ctx, &nats.Msg{Subject: b.cfg.apiPrefix() + "STREAM.MSG.GET." + b.cfg.Stream, Data: body})
 	if err != nil {
 		return storedMessage{}, err
 	}
+
 	var response struct {
 		Message storedMessage       `json:"message"`
 		Error   *jetstream.APIError `json:"error"`

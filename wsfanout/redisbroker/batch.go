@@ -34,23 +34,26 @@ type batcher struct {
 	fenced bool        // Open has found that scripts may not call INFO; see createFence
 	full   atomic.Bool // a server has been full since the last round of trimIfFull
 
-	mu    sync.Mutex
-	lanes map[laneKey]*lane
+	mu     sync.Mutex
+	queues map[queueKey]*batchQueue
 }
 
-// Each master and operation has a lane, so a failed master or a wait for replicas delays no other.
-type laneKey struct {
+// A queueKey selects a batchQueue. Each master and operation has its own, so a failed master or a
+// wait for replicas delays no other.
+type queueKey struct {
 	master *redis.Client
 	op     *operation
 }
 
-// A lane has one batch in flight. It exists, with its goroutine, until it has been idle for a while.
-type lane struct {
-	queue  []*request
-	weight int
-	wake   chan struct{}
+// A batchQueue holds the requests that wait for the next batch, and has one batch in flight. It exists,
+// with its goroutine, until it has been idle for a while.
+type batchQueue struct {
+	requests []*request
+	weight   int
+	wake     chan struct{}
 }
 
+// A request is one operation on a log.
 type request struct {
 	keys, args []any // the first key is the log
 	weight     int
@@ -77,10 +80,12 @@ func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
+
 		reply := r.reply
 		err := r.err
 		*r = request{done: r.done}
 		requests.Put(r)
+
 		if b.cluster == nil || !isRedirection(err) ||
 			backoff.Sleep(ctx, backoff.Delay(try, 5*time.Millisecond, repairInterval)) != nil {
 			return reply, err
@@ -88,66 +93,76 @@ func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any
 	}
 }
 
+// isRedirection reports whether a cluster has refused a request because its slot has moved or is
+// moving.
 func isRedirection(err error) bool {
 	return err != nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK") || redis.HasErrorPrefix(err, "TRYAGAIN"))
 }
 
+// enqueue adds a request to the queue of its master and operation, which it starts if necessary.
 func (b *batcher) enqueue(ctx context.Context, op *operation, r *request) error {
 	master, err := b.masterOf(ctx, r.keys[0].(string))
 	if err != nil {
 		return err
 	}
+
 	r.weight = len(r.keys) * keyWeight
 	for _, arg := range r.args {
 		data, _ := arg.([]byte)
 		r.weight += len(data)
 	}
-	key := laneKey{master, op}
+
+	key := queueKey{master, op}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l := b.lanes[key]
-	if l == nil {
-		created := &lane{wake: make(chan struct{}, 1)}
+	q := b.queues[key]
+	if q == nil {
+		created := &batchQueue{wake: make(chan struct{}, 1)}
 		if !b.spawn(func() { b.run(key, created) }) {
 			return errClosed
 		}
-		l = created
-		b.lanes[key] = l
+		q = created
+		b.queues[key] = q
 	}
-	if op == opSend && l.weight > maxSendQueue {
+
+	if op == opSend && q.weight > maxSendQueue {
 		return errors.New("the server does not keep up")
 	}
-	l.queue, l.weight = append(l.queue, r), l.weight+r.weight
+	q.requests, q.weight = append(q.requests, r), q.weight+r.weight
 	select {
-	case l.wake <- struct{}{}:
+	case q.wake <- struct{}{}:
 	default:
 	}
 	return nil
 }
 
-// take appends the next batch of a lane. If there is none and retire is set, it removes the lane.
-func (b *batcher) take(batch []*request, key laneKey, retire bool) []*request {
+// take appends the next batch of a queue to batch, without the abandoned requests. If there is none
+// and retire is set, it removes the queue.
+func (b *batcher) take(batch []*request, key queueKey, retire bool) []*request {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l := b.lanes[key]
+	q := b.queues[key]
 	n := 0
-	for weight := 0; n < len(l.queue) && weight < maxBatch; n++ {
-		r := l.queue[n]
-		l.weight -= r.weight
+	for weight := 0; n < len(q.requests) && weight < maxBatch; n++ {
+		r := q.requests[n]
+		q.weight -= r.weight
 		select {
 		case <-r.abandoned:
 		default:
 			batch, weight = append(batch, r), weight+r.weight
 		}
 	}
-	l.queue = slices.Delete(l.queue, 0, n)
+
+	q.requests = slices.Delete(q.requests, 0, n)
 	if len(batch) == 0 && retire {
-		delete(b.lanes, key)
+		delete(b.queues, key)
 	}
 	return batch
 }
 
-func (b *batcher) run(key laneKey, l *lane) {
+// run sends the batches of a queue until that has been idle for requestTimeout, or the Broker
+// closes.
+func (b *batcher) run(key queueKey, q *batchQueue) {
 	idle := time.NewTimer(0)
 	defer idle.Stop()
 	var batch []*request
@@ -161,7 +176,7 @@ func (b *batcher) run(key laneKey, l *lane) {
 			}
 			idle.Reset(requestTimeout)
 			select {
-			case <-l.wake:
+			case <-q.wake:
 			case <-idle.C:
 				retire = true
 			case <-b.ctx.Done():
@@ -169,6 +184,7 @@ func (b *batcher) run(key laneKey, l *lane) {
 			}
 			continue
 		}
+
 		retire = false
 		ctx, cancel := context.WithTimeout(b.ctx, requestTimeout)
 		var err error
@@ -178,12 +194,14 @@ func (b *batcher) run(key laneKey, l *lane) {
 			err = b.evaluate(ctx, key, batch)
 		}
 		cancel()
+
 		if err != nil {
 			b.reload()
 		}
 	}
 }
 
+// publish sends a batch of ephemeral messages.
 func publish(ctx context.Context, master *redis.Client, batch []*request) error {
 	pipe := master.Pipeline()
 	for _, r := range batch {
@@ -194,7 +212,7 @@ func publish(ctx context.Context, master *redis.Client, batch []*request) error 
 }
 
 // evaluate carries out a batch, ends its requests, and returns the first error.
-func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) error {
+func (b *batcher) evaluate(ctx context.Context, key queueKey, batch []*request) error {
 	perCall := len(batch)
 	if b.cluster != nil {
 		perCall = 1 // A script may use only one slot.
@@ -205,6 +223,7 @@ func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) e
 			calls, err = b.pipeline(ctx, key, batch, perCall) // Every operation may be repeated.
 		}
 	}
+
 	var first error
 	now := time.Now()
 	for i, r := range batch {
@@ -214,6 +233,8 @@ func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) e
 		if err != nil && !isRedirection(r.err) {
 			r.err = err
 		}
+
+		// The replies of a call are followed by the server's replication ID.
 		if server, ok := element[string](call.Val(), perCall); ok {
 			b.writes.note(write{key.master, server, r.keys[0].(string)}, key.op.stores, now)
 		}
@@ -233,15 +254,17 @@ func lacksScript(call redis.Cmder) bool {
 }
 
 // pipeline calls the script for each perCall requests. Its error concerns all of them.
-func (b *batcher) pipeline(ctx context.Context, key laneKey, batch []*request, perCall int) ([]redis.Cmder, error) {
+func (b *batcher) pipeline(ctx context.Context, key queueKey, batch []*request, perCall int) ([]redis.Cmder, error) {
 	if b.fenced {
 		return b.transact(ctx, key, batch, perCall), nil
 	}
+
 	pipe := key.master.Pipeline()
 	for group := range slices.Chunk(batch, perCall) {
 		pipe.Do(ctx, b.command(key.op, group, "")...)
 	}
 	confirmed := b.awaitReplicas(ctx, pipe, key.op)
+
 	calls, err := pipe.Exec(ctx)
 	// If no connection could be set up, only Exec has the error.
 	if err != nil && !slices.ContainsFunc(calls, func(c redis.Cmder) bool { return c.Err() != nil }) {
@@ -253,14 +276,17 @@ func (b *batcher) pipeline(ctx context.Context, key laneKey, batch []*request, p
 // command returns a call of the script. If info is empty, the script calls INFO.
 func (b *batcher) command(op *operation, group []*request, info string) []any {
 	keep := b.MaxPerTopic
-	if op == opAppend { // Hubs store revocations with it, and one that misses any closes its connections.
+	// Hubs store revocations with Append, and one that misses any closes its connections.
+	if op == opAppend {
 		keep = max(keep, defaultMaxPerTopic)
 	}
+
 	args := append(make([]any, 0, 8+7*len(group)), "evalsha", op.script.Hash(), nil)
 	for _, r := range group {
 		args = append(args, r.keys...)
 	}
 	args[2] = len(args) - 3
+
 	args = append(args, op.name, b.TTL.Milliseconds(), keep, rand.Uint64(), info)
 	for _, r := range group {
 		args = append(args, r.args...)

@@ -56,7 +56,7 @@ func (s *servers) masterOf(ctx context.Context, key string) (*redis.Client, erro
 	return s.Client.(*redis.Client), nil
 }
 
-// reload makes the client of a cluster ask for the slots again, in the background.
+// reload makes the client of a cluster request the slots again, in the background.
 func (s *servers) reload() {
 	if s.cluster != nil {
 		s.cluster.ReloadState(s.ctx)
@@ -90,18 +90,21 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		return nil, err
 	}
 	cfg.setDefaults()
+
 	b := &Broker{servers: servers{Config: cfg}}
 	s := &b.servers
 	s.cluster, _ = cfg.Client.(*redis.ClusterClient)
 	s.ctx, b.stop = context.WithCancel(context.Background())
-	b.requests = batcher{servers: s, lanes: map[laneKey]*lane{}}
+	b.requests = batcher{servers: s, queues: map[queueKey]*batchQueue{}}
 	b.requests.writes = recentWrites{servers: map[*redis.Client]string{}, last: map[write]time.Time{}}
 	b.channels = channels{servers: s, byName: map[string]*channel{}, sessions: map[*redis.Client]*session{}}
+
 	if err := b.probe(ctx); err != nil {
 		b.Close()
 		return nil, fmt.Errorf("redisbroker: cannot use the server (%w): it must be a reachable master with "+
 			"Redis 7 or Valkey, on which the user may run scripts and use the keys and channels %s*", err, cfg.Prefix)
 	}
+
 	b.checkPolicy(ctx)
 	s.every(checkInterval, b.checkPolicy)
 	s.every(auditInterval, b.requests.audit)
@@ -121,6 +124,7 @@ func (b *Broker) probe(ctx context.Context) error {
 	if _, err := b.requests.do(ctx, opProbe, []any{key}); err != nil {
 		return err
 	}
+
 	_, err := b.requests.do(ctx, opTrial, []any{key, key + ":"})
 	if err != nil && strings.Contains(err.Error(), "refuses INFO") {
 		b.requests.fenced = true
@@ -155,11 +159,14 @@ func (b *Broker) checkPolicy(ctx context.Context) {
 		if limit > 0 && used+int64(b.MaxData()) > limit {
 			b.requests.full.Store(true)
 		}
+
+		// The name of every policy but noeviction has a dash.
 		if policy := info["maxmemory_policy"]; info["maxmemory"] != "0" && strings.Contains(policy, "-") {
 			return evictionError(policy)
 		}
 		return nil
 	}
+
 	var err error
 	if b.servers.cluster == nil {
 		err = check(ctx, b.servers.Client.(*redis.Client))
@@ -169,6 +176,7 @@ func (b *Broker) checkPolicy(ctx context.Context) {
 	b.warning.Store(&err)
 }
 
+// An evictionError is the warning about a maxmemory-policy.
 type evictionError string
 
 func (evictionError) Warning() bool  { return true }

@@ -50,6 +50,7 @@ func (c *Config) validate() error {
 			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive number", name, n))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("redisbroker: invalid configuration:\n%w", err)
 	}

@@ -26,6 +26,7 @@ type recentWrites struct {
 	audited time.Time
 }
 
+// A write identifies the writes to one log on one server, which is named by its replication ID.
 type write struct {
 	master      *redis.Client
 	server, key string
@@ -66,15 +67,17 @@ func (r *recentWrites) due(now time.Time) (map[write]time.Time, map[*redis.Clien
 	return maps.Clone(r.last), maps.Clone(r.servers)
 }
 
-// audit has each log that has changed its server since a write begin a new epoch, unless it has done
+// audit makes each log whose server has changed since a write begin a new epoch, unless it has done
 // so after that write.
 func (b *batcher) audit(ctx context.Context) {
 	r := &b.writes
 	all, servers := r.due(time.Now())
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	slots := make(chan struct{}, maxAudits)
 	for w, at := range all {
 		if master, err := b.masterOf(ctx, w.key); err != nil || ctx.Err() != nil {
@@ -82,6 +85,7 @@ func (b *batcher) audit(ctx context.Context) {
 		} else if master == w.master && servers[master] == w.server {
 			continue
 		}
+
 		slots <- struct{}{}
 		wg.Go(func() {
 			_, err := b.do(ctx, opDoubt, []any{w.key}, time.Since(at).Milliseconds(), w.server)

@@ -26,7 +26,7 @@ const createFence = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '', 'NX',
 var infoFields = regexp.MustCompile(`\n(master_replid2?|run_id|total_net_repl_input_bytes):\w+\r`)
 
 // transact is like pipeline, with a transaction for each call. The calls hold all errors.
-func (b *batcher) transact(ctx context.Context, key laneKey, batch []*request, perCall int) []redis.Cmder {
+func (b *batcher) transact(ctx context.Context, key queueKey, batch []*request, perCall int) []redis.Cmder {
 	calls := make([]redis.Cmder, len(batch)/perCall)
 	slots := make(chan struct{}, max(1, key.master.Options().PoolSize/4)) // The pool is shared.
 	var wg sync.WaitGroup
@@ -47,6 +47,8 @@ func (b *batcher) transact(ctx context.Context, key laneKey, batch []*request, p
 	return calls
 }
 
+// callFenced runs one call of the script behind a fence, as createFence describes. It returns
+// redis.Nil if the transaction was aborted.
 func (b *batcher) callFenced(ctx context.Context, pipe redis.Pipeliner, op *operation, group []*request, call *redis.Cmd) error {
 	fence := group[0].keys[0].(string) + "!"
 	pipe.Eval(ctx, createFence, []string{fence})
@@ -58,11 +60,13 @@ func (b *batcher) callFenced(ctx context.Context, pipe redis.Pipeliner, op *oper
 	} else if !strings.Contains(info.Val(), "role:master") {
 		return errors.New("INFO does not report a master")
 	}
+
 	pipe.Do(ctx, "multi")
 	pipe.Do(ctx, b.command(op, group, "\n"+strings.Join(infoFields.FindAllString(info.Val(), -1), ""))...)
 	exec := pipe.Do(ctx, "exec")
 	confirmed := b.awaitReplicas(ctx, pipe, op)
 	_, err := pipe.Exec(ctx)
+
 	reply, _ := element[any](exec.Val(), 0)
 	call.SetVal(reply)
 	failure, _ := reply.(error)

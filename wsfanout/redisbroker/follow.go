@@ -18,7 +18,7 @@ const repairInterval = 250 * time.Millisecond
 
 // channels keeps a subscription for each followed topic, on the master that has its log. Redis
 // delivers a channel's messages in order until it ends the subscription or the connection. So
-// followers are told of a possible loss when a subscription has been restored.
+// followers are notified of a possible loss when a subscription has been restored.
 type channels struct {
 	*servers
 	mu       sync.Mutex
@@ -27,6 +27,7 @@ type channels struct {
 	broken   bool // some channel may have no session
 }
 
+// A channel is the subscription to one topic, which its followers share.
 type channel struct {
 	followers []*follower   // replaced, never modified
 	session   *session      // where it has been requested, or nil
@@ -49,6 +50,7 @@ func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entr
 	if ready == nil {
 		return stop, nil
 	}
+
 	cs.subscribe(ctx, name)
 	err := errClosed
 	select {
@@ -58,10 +60,13 @@ func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entr
 		err = ctx.Err()
 	case <-cs.ctx.Done():
 	}
+
 	stop()
 	return nil, fmt.Errorf("redisbroker: follow %q: %w", topic, err)
 }
 
+// add adds a follower. The result is closed when the server has confirmed the subscription, and is
+// nil if it has done so already.
 func (cs *channels) add(name string, f *follower) (ready <-chan struct{}) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -74,6 +79,7 @@ func (cs *channels) add(name string, f *follower) (ready <-chan struct{}) {
 	return c.ready
 }
 
+// remove removes a follower, and ends the subscription after the last one.
 func (cs *channels) remove(name string, f *follower) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -97,6 +103,7 @@ func (cs *channels) subscribe(ctx context.Context, name string) {
 	if err != nil || c == nil || (c.session != nil && c.session.master == master) {
 		return
 	}
+
 	if c.session != nil {
 		c.session.request(name, false)
 	}
@@ -126,7 +133,8 @@ func (cs *channels) repair(ctx context.Context) {
 	}
 }
 
-// subscribeAll also moves the subscriptions on a master that was replaced and does not know it.
+// subscribeAll calls subscribe for every channel. That also moves the subscriptions on a master
+// that was replaced and does not know it.
 func (cs *channels) subscribeAll(ctx context.Context) {
 	for _, name := range cs.names() {
 		cs.subscribe(ctx, name)
@@ -144,6 +152,7 @@ func (cs *channels) keepLogs(ctx context.Context) {
 	}
 }
 
+// onMessage passes a message to the channel's followers. One that is not an entry announces a loss.
 func (cs *channels) onMessage(s *session, name, payload string) {
 	var followers []*follower
 	cs.mu.Lock()
@@ -151,6 +160,7 @@ func (cs *channels) onMessage(s *session, name, payload string) {
 		followers = c.followers
 	}
 	cs.mu.Unlock()
+
 	e, isEntry := parseEntry(payload)
 	for _, f := range followers {
 		if !isEntry {
@@ -168,7 +178,7 @@ func (cs *channels) onSubscription(s *session, name string, begun bool) {
 	var followers []*follower
 	cs.mu.Lock()
 	switch c := cs.byName[name]; {
-	case c == nil || c.session != s:
+	case c == nil || c.session != s: // The subscription is no longer wanted here.
 		if begun {
 			s.request(name, false)
 		}
@@ -177,15 +187,16 @@ func (cs *channels) onSubscription(s *session, name string, begun bool) {
 			c.session = nil
 			cs.broken = true
 		}
-	case c.ready != nil:
+	case c.ready != nil: // the first confirmation
 		close(c.ready)
 		c.confirmed = true
 		c.ready = nil
-	default:
+	default: // The subscription has been restored, and may have missed messages.
 		c.confirmed = true
 		followers = c.followers
 	}
 	cs.mu.Unlock()
+
 	for _, f := range followers {
 		f.onLoss()
 	}

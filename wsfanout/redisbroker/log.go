@@ -53,6 +53,7 @@ var (
 		return {1}`)}
 )
 
+// epochLen is the length of an epoch, and of the origin before it in a position; see log.lua.
 const epochLen = 20
 
 // hubTopics begins the topics that hubs use among themselves. A hub that cannot read its
@@ -78,6 +79,9 @@ func (b *Broker) AppendNext(
 	if len(data) != n || n == 0 {
 		return nil, fmt.Errorf("redisbroker: append to %q: %d IDs for %d entries", topic, n, len(data))
 	}
+
+	// The keys and the arguments share one allocation. operations.sequence in log.lua has their
+	// order.
 	all := make([]any, 2*n+5)
 	keys := all[:n+1]
 	args := all[n+1:]
@@ -88,6 +92,7 @@ func (b *Broker) AppendNext(
 	for i, id := range ids {
 		keys[1+i], args[4+i] = key+":"+id, data[i]
 	}
+
 	reply, err := b.requests.do(ctx, opSequence, keys, args...)
 	text, _ := reply.(string)
 	positions := parsePositions(text, b.Copies())
@@ -100,7 +105,7 @@ func (b *Broker) AppendNext(
 	return positions, nil
 }
 
-// parsePositions leaves out what it cannot parse.
+// parsePositions parses the reply of opSequence. It leaves out what it cannot parse.
 func parsePositions(text string, copies int) (all []wsfanout.Position) {
 	for p := range strings.SplitSeq(text, " ") {
 		if offset, err := strconv.ParseUint(p[min(len(p), 2*epochLen):], 10, 64); err == nil {
@@ -117,6 +122,7 @@ func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint
 	if err != nil {
 		return wsfanout.Entry{}, false, fmt.Errorf("redisbroker: append to %q: %w", topic, err)
 	}
+
 	number, ok := element[int64](reply, 0)
 	if !ok {
 		return wsfanout.Entry{}, false, wsfanout.ErrMoved
@@ -142,6 +148,7 @@ func (b *Broker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
 	return b.read(ctx, opLast, topic, max(span.From, 1)-1, span.Count)
 }
 
+// read carries out a reading operation. A count of 0 means no limit.
 func (b *Broker) read(ctx context.Context, op *operation, topic string, after, count uint64) (wsfanout.Log, error) {
 	reply, err := b.requests.do(ctx, op, []any{b.servers.key(topic)}, after, count)
 	id, ok := element[string](reply, 0)
@@ -151,12 +158,14 @@ func (b *Broker) read(ctx context.Context, op *operation, topic string, after, c
 	if err != nil {
 		return wsfanout.Log{}, fmt.Errorf("redisbroker: read %q: %w", topic, err)
 	}
+
 	base, _ := element[int64](reply, 1)
 	last, _ := element[int64](reply, 2)
 	entries, _ := element[[]any](reply, 3)
 	previous, _ := element[string](reply, 4)
 	reached, _ := element[int64](reply, 5)
 	hint.SetLineage(ctx, previous, uint64(reached))
+
 	l := wsfanout.Log{ID: id, Oldest: uint64(base) + 1, Newest: uint64(last)}
 	first := max(after+1, l.Oldest)
 	if op == opLast {

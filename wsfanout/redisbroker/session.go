@@ -29,6 +29,7 @@ type session struct {
 	changes []change
 }
 
+// A change is a subscription or an unsubscription that waits to be sent.
 type change struct {
 	channel   string
 	subscribe bool
@@ -41,6 +42,7 @@ type sessionEvents interface {
 	onFailure(s *session, ended bool)
 }
 
+// startSession opens a session on a master, and reports its events until it ends.
 func startSession(srv *servers, master *redis.Client, events sessionEvents) *session {
 	ctx, end := context.WithCancel(srv.ctx)
 	s := &session{master: master, conn: master.SSubscribe(ctx), wake: make(chan struct{}, 1)}
@@ -48,6 +50,7 @@ func startSession(srv *servers, master *redis.Client, events sessionEvents) *ses
 		s.echo = srv.Prefix + rand.Text()
 		s.request(s.echo, true)
 	}
+
 	srv.spawn(func() {
 		var wg sync.WaitGroup
 		wg.Go(func() { s.write(ctx); s.conn.Close() })
@@ -70,6 +73,7 @@ func (s *session) request(channel string, subscribe bool) {
 	}
 }
 
+// write sends pings and changes until one fails, too many pings are missed, or ctx ends.
 func (s *session) write(ctx context.Context) {
 	tick := time.NewTicker(pingInterval)
 	defer tick.Stop()
@@ -83,6 +87,7 @@ func (s *session) write(ctx context.Context) {
 			}
 		case <-s.wake:
 		}
+
 		s.mu.Lock()
 		changes := s.changes
 		s.changes = nil
@@ -108,6 +113,7 @@ func (s *session) ping(ctx context.Context) error {
 	return s.master.SPublish(ctx, s.echo, "").Err()
 }
 
+// read passes the replies of the connection to events until the connection fails.
 func (s *session) read(ctx context.Context, events sessionEvents) {
 	for {
 		reply, err := s.conn.Receive(ctx)
@@ -116,6 +122,7 @@ func (s *session) read(ctx context.Context, events sessionEvents) {
 		} else if err != nil {
 			return
 		}
+
 		s.missed.Store(0)
 		switch r := reply.(type) {
 		case *redis.Message:

@@ -12,9 +12,9 @@ import (
 const (
 	// trimInterval is the least time between two rounds of trimIfFull.
 	trimInterval = 2 * time.Second
-	// trimRest times the duration of a round is added to that, because many hubs with many topics
+	// trimPauseFactor times the duration of a round is added to that, because many hubs with many topics
 	// would otherwise keep the server busy.
-	trimRest = 4
+	trimPauseFactor = 4
 )
 
 // trimIfFull removes the expired messages of the topics that this Broker follows or has recently
@@ -23,9 +23,11 @@ func (b *Broker) trimIfFull(ctx context.Context) {
 	if !b.requests.full.Swap(false) {
 		return
 	}
+
 	began := time.Now()
 	keys := append(b.channels.names(), b.requests.writes.keys()...)
 	slices.Sort(keys)
+
 	for chunk := range slices.Chunk(slices.Compact(keys), maxBatch/keyWeight) {
 		limited, cancel := context.WithTimeout(ctx, requestTimeout)
 		var wg sync.WaitGroup
@@ -36,5 +38,6 @@ func (b *Broker) trimIfFull(ctx context.Context) {
 		wg.Wait()
 		cancel()
 	}
-	_ = backoff.Sleep(ctx, min(trimRest*time.Since(began), checkInterval))
+
+	_ = backoff.Sleep(ctx, min(trimPauseFactor*time.Since(began), checkInterval))
 }

@@ -28,7 +28,7 @@ const (
 	replaying                       // the result waits for the records that follow the response
 	withheld                        // the result waits for the reply to connect
 	live                            // the client has the result, and gets messages
-	interrupted                     // the client has been told to subscribe again
+	interrupted                     // the client has been asked to subscribe again
 	expired                         // likewise, but the hub has ended the subscription
 )
 
@@ -36,23 +36,24 @@ const (
 type channel struct {
 	name        string
 	id          uint32    // of the subscribe command; 0 for a subscription by the server
-	asked       time.Time // when that command arrived
+	requestedAt time.Time // when that command arrived
 	mustRecover bool      // see flagMustRecover
 	data        []byte    // see SubscribeData
 
-	state    channelState
-	token    *token                    // nil if the hub's Authorize decides
-	late     bool                      // the SDK may have stopped waiting before the result arrived
-	toldAt   int64                     // when the client was last told of presence, as in member.Joined
-	ref      uint64                    // of the latest request to the hub
-	pos      frame.Position            // the client's position, once it has the result
-	result   *protocol.SubscribeResult // nil once the client has it
-	until    uint64                    // the offset at which replaying ends
-	span     string                    // from the hub's response; it may become pos.Epoch
-	missed   bool                      // a record or join has passed while the result was withheld
-	answered chan struct{}             // closed when the request is settled; nil after that
+	state      channelState
+	token      *token                    // nil if the hub's Authorize decides
+	late       bool                      // the SDK may have stopped waiting before the result arrived
+	presenceAt int64                     // when the client was last sent presence, as in member.Joined
+	ref        uint64                    // of the latest request to the hub
+	pos        frame.Position            // the client's position, once it has the result
+	result     *protocol.SubscribeResult // nil once the client has it
+	until      uint64                    // the offset at which replaying ends
+	span       string                    // from the hub's response; it may become pos.Epoch
+	missed     bool                      // a record or join has passed while the result was withheld
+	settled    chan struct{}             // closed when the request is settled; nil after that
 }
 
+// newResult returns the result of a subscription before its position is known.
 func newResult(recovering bool) *protocol.SubscribeResult {
 	return &protocol.SubscribeResult{Recoverable: true, Positioned: true, WasRecovering: recovering}
 }
@@ -62,8 +63,9 @@ func newResult(recovering bool) *protocol.SubscribeResult {
 func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
 	c.state, c.ref = requested, s.newRefLocked()
 	c.missed = false
-	c.answered = make(chan struct{})
+	c.settled = make(chan struct{})
 	s.channels[c.name] = c
+
 	var at cursor.Cursor
 	if epoch, err := cursor.ParseTerm(cursor.EpochAt(from.Epoch, from.Offset)); err == nil && !epoch.IsZero() {
 		at.Pos = cursor.Position{Epoch: epoch, Offset: from.Offset}
@@ -77,19 +79,23 @@ func (c *channel) replaceable() bool {
 	return c.state == interrupted || c.state == expired || (c.id != 0 && (c.result != nil || c.late))
 }
 
+// settle ends the wait of await.
 func (c *channel) settle() {
-	if c.answered != nil {
-		close(c.answered)
-		c.answered = nil
+	if c.settled != nil {
+		close(c.settled)
+		c.settled = nil
 	}
 }
 
+// topicEventLocked applies a frame of a topic to its channel, and returns what the client gets for
+// it, if anything.
 func (s *session) topicEventLocked(ev *event) *sock.Frame {
 	c := s.channels[ev.Topic]
 	if (c == nil || c.state == expired) && ev.Type == frame.Subscribed && ev.Ref == 0 { // The server has subscribed.
 		c = &channel{name: ev.Topic, result: newResult(false)}
 		s.channels[c.name] = c
 	}
+
 	switch {
 	case c == nil, c.state == expired:
 	case c.state == requested && (ev.Ref != c.ref || (ev.Type != frame.Subscribed && ev.Type != frame.Denied)):
@@ -102,7 +108,7 @@ func (s *session) topicEventLocked(ev *event) *sock.Frame {
 		return s.liveEventLocked(c, ev)
 	case ev.Type == frame.Presence && c.state == withheld && s.cfg.ConnInfo != nil:
 		c.missed = true
-	case ev.Type != frame.Message && ev.Type != frame.Skip && ev.Type != frame.Gap:
+	case ev.Type != frame.Message && ev.Type != frame.Skip && ev.Type != frame.Gap: // not a record
 	case c.state == replaying:
 		return s.replayLocked(c, ev)
 	default:
@@ -115,9 +121,12 @@ func (s *session) topicEventLocked(ev *event) *sock.Frame {
 // They may wait for a token for any length of time.
 var replacesExpiredToken = map[string]bool{"js": true, "swift": true, "java": true, "go": true, "python": true}
 
+// deniedLocked ends a channel that the hub has refused or ended. A client that has the result gets
+// an unsubscribe push, and one that still waits for it gets an error.
 func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	delete(s.channels, c.name)
 	c.settle()
+
 	switch {
 	case c.result == nil && (ev.Code == gateway.Expired || (ev.Code == frame.Forbidden && c.token.grant().expired())):
 		if !replacesExpiredToken[s.hello.Name] {
@@ -135,12 +144,14 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	return nil
 }
 
+// unsubscribed returns the push that ends the subscription.
 func (c *channel) unsubscribed(code uint32, reason string) *protocol.Reply {
 	return push(&protocol.Push{Channel: c.name, Unsubscribe: &protocol.Unsubscribe{Code: code, Reason: reason}})
 }
 
+// respondedLocked handles the hub's response to a request of requestLocked.
 func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
-	if c.result == nil { // The session has asked again for the records that it has missed.
+	if c.result == nil { // The session has subscribed again for the records that it has missed.
 		c.settle()
 		c.state = live
 		if ev.Kind != frame.Resumed {
@@ -148,6 +159,7 @@ func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
 		}
 		return nil
 	}
+
 	c.pos, c.until = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}, ev.Offset+uint64(ev.N)
 	c.span = ev.Span
 	c.result.Recovered = ev.Kind == frame.Resumed
@@ -172,6 +184,7 @@ func (s *session) replayLocked(c *channel, ev *event) *sock.Frame {
 		c.result.Publications = []*protocol.Publication{ev.publication(s.encoding)}
 		return s.announceLocked(c)
 	}
+
 	if ev.Offset < c.until {
 		return nil
 	}
@@ -186,19 +199,23 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 		delete(s.channels, c.name)
 		return s.encoding.frame(failure(c.id, errorUnrecoverable, "unrecoverable position"))
 	}
+
 	if c.id == 0 && !takesNewEpoch[s.hello.Name] && c.precedesNewEpoch() {
+		// This SDK would have to reconnect for the next epoch, so it gets both now.
 		c.pos.Epoch = c.span
 	}
 	result.Epoch = c.pos.Epoch
 	result.Offset = c.pos.Offset - uint64(len(result.Publications))
+
 	if !s.connected {
 		c.state = withheld
 		return nil
 	}
+
 	c.state = live
 	c.result = nil
 	if c.id != 0 {
-		c.late = time.Since(c.asked) > 3*time.Second // SDKs wait 5 s, including the network's delay.
+		c.late = time.Since(c.requestedAt) > 3*time.Second // SDKs wait 5 s, including the network's delay.
 		result.Expires, result.Ttl = c.token.ttl()
 		return s.encoding.frame(&protocol.Reply{Id: c.id, Subscribe: result})
 	}
@@ -210,6 +227,7 @@ func (c *channel) precedesNewEpoch() bool {
 	return cursor.EpochAt(c.span, 0) == c.pos.Epoch && cursor.EpochAt(c.span, c.pos.Offset) == c.pos.Epoch
 }
 
+// subscribed returns the push that announces a subscription by the server at an offset.
 func (c *channel) subscribed(offset uint64) *protocol.Reply {
 	return push(&protocol.Push{
 		Channel: c.name,
@@ -225,6 +243,9 @@ func (c *channel) subscribed(offset uint64) *protocol.Reply {
 // takesNewEpoch names the SDKs that heed a second subscribe push. Those for Go and Python ignore it.
 var takesNewEpoch = map[string]bool{"js": true, "dart": true, "swift": true, "java": true}
 
+// liveEventLocked translates a frame for a client that has its result. A message of an epoch that
+// the client does not know is preceded by a new subscribe push if the SDK heeds one. Otherwise it
+// interrupts the subscription, as a gap does.
 func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 	switch {
 	case ev.Type == frame.Message && (ev.Epoch == c.pos.Epoch || ev.Epoch == cursor.EpochAt(c.pos.Epoch, ev.Offset)):
@@ -261,11 +282,12 @@ func (s *session) interruptLocked(c *channel) *sock.Frame {
 // expectSubscribeLocked makes the client reconnect unless it soon replaces or ends c. Before 0.19.1,
 // centrifuge-dart subscribes again only on a new connection, and an app can give it any name.
 func (s *session) expectSubscribeLocked(c *channel) {
-	wait := answerTimeout
+	wait := responseTimeout
 	conn := s.conn
 	if s.hello.Name == "dart" {
 		wait = 2 * time.Second
 	}
+
 	time.AfterFunc(wait, func() {
 		s.mu.Lock()
 		stuck := s.channels[c.name] == c

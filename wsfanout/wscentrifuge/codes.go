@@ -45,7 +45,8 @@ const (
 	disconnectNotAvailable      = 3508
 )
 
-// disconnectCode translates a close code of docs/protocol.md, and leaves those above unchanged.
+// disconnectCode translates a close code of docs/protocol.md, and leaves the close codes of this
+// file unchanged.
 func disconnectCode(code int) int {
 	switch code {
 	case 1003, 1007:
@@ -63,12 +64,14 @@ func disconnectCode(code int) int {
 	case 4008:
 		return disconnectSlow
 	}
+
 	if code/1000 == 3 {
 		return code
 	}
 	return disconnectServerError
 }
 
+// failure returns an error reply to the command with an ID.
 func failure(id, code uint32, message string) *protocol.Reply {
 	return &protocol.Reply{
 		Id: id,
@@ -95,6 +98,7 @@ func refusal(id uint32, code, message string) *protocol.Reply {
 	case frame.Unsupported:
 		return failure(id, errorNotAvailable, message)
 	}
+
 	if n, err := strconv.ParseUint(code, 10, 32); err == nil && n >= errorInternal && n <= maxApplicationError {
 		return failure(id, uint32(n), message)
 	}

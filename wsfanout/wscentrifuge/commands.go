@@ -14,6 +14,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
+// Token returns the token of the connect command that begins the first message, and reports whether
+// there is such a command. It keeps what later steps need of the command.
 func (s *session) Token(first []byte) (string, bool) {
 	for command := range s.encoding.commands(first) {
 		s.mu.Lock()
@@ -26,6 +28,7 @@ func (s *session) Token(first []byte) (string, bool) {
 	return "", false
 }
 
+// Calls splits a message into its commands, each of which the hub queues as a call.
 func (s *session) Calls(message []byte) iter.Seq[gateway.Call] {
 	return func(yield func(gateway.Call) bool) {
 		rest := len(message)
@@ -39,11 +42,13 @@ func (s *session) Calls(message []byte) iter.Seq[gateway.Call] {
 			if run != nil {
 				call.Run = func(ctx context.Context, conn gateway.Conn) { run(request{s, ctx, conn, command, now}) }
 			}
+
 			rest -= call.Size
 			if !yield(call) {
 				return
 			}
 		}
+
 		if rest > len(message)/2 && rest > frame.CallOverhead { // Padding counts for the limits too.
 			yield(gateway.Call{Size: rest})
 		}
@@ -97,18 +102,22 @@ type request struct {
 	received time.Time
 }
 
+// malformed closes the connection for a command that violates the protocol.
 func (r request) malformed() { r.conn.Close(disconnectBadRequest, "bad request") }
 
+// reply sends a reply to the command, in order with the hub's frames.
 func (r request) reply(reply *protocol.Reply) {
 	reply.Id = r.command.Id
 	f := r.encoding.frame(reply)
 	r.conn.Send(r.ctx, action(func() *sock.Frame { return f }).frame())
 }
 
+// unsupported replies that a feature is not available.
 func (r request) unsupported(what string) {
 	r.reply(failure(0, errorNotAvailable, "the server does not support "+what))
 }
 
+// locked runs fn with the session's mutex held.
 func (r request) locked(fn func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,6 +145,8 @@ func (r request) publish() {
 	r.forward(frame.Client{Type: frame.Publish, Topic: p.Channel, Data: []byte(p.Data)})
 }
 
+// history replies with a page of a channel's messages and with its end. With a limit of 0, the
+// reply has only the end.
 func (r request) history() {
 	h := r.command.History
 	end, code := r.conn.Position(r.ctx, h.Channel)
@@ -143,10 +154,12 @@ func (r request) history() {
 		r.reply(refusal(0, code, ""))
 		return
 	}
+
 	f := frame.Client{Topic: h.Channel, Limit: int(h.Limit)}
 	if f.Limit < 0 || f.Limit > frame.MaxHistory {
 		f.Limit = frame.MaxHistory
 	}
+
 	var since frame.Position
 	if h.Since != nil && (h.Since.Offset != 0 || h.Since.Epoch != "") {
 		since = frame.Position{Epoch: cursor.EpochAt(h.Since.Epoch, h.Since.Offset), Offset: h.Since.Offset}
@@ -159,12 +172,14 @@ func (r request) history() {
 	} else {
 		f.After = &since
 	}
+
 	var page []gateway.Message
 	// Paging back from offset 0 means from an archived message, whose position the client lacks.
 	gap := !since.Valid() || (h.Reverse && since.Epoch != "" && since.Offset == 0)
 	if f.Limit != 0 && !gap {
 		page, gap, code = r.conn.History(r.ctx, f)
 	}
+
 	switch {
 	case code != "":
 		r.reply(refusal(0, code, ""))
@@ -176,6 +191,7 @@ func (r request) history() {
 			result.Publications = append(result.Publications,
 				&protocol.Publication{Offset: m.Offset, Data: r.encoding.payload(m.Data)})
 		}
+
 		if h.Reverse {
 			slices.Reverse(result.Publications)
 		}

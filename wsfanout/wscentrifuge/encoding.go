@@ -39,6 +39,7 @@ func (e encoding) commands(message []byte) iter.Seq[*protocol.Command] {
 				return
 			}
 		}
+
 		for {
 			command, err := decoder.Decode() // The last command comes with io.EOF.
 			if err != nil && err != io.EOF {
@@ -70,6 +71,7 @@ func (e encoding) frame(replies ...*protocol.Reply) *sock.Frame {
 	if len(replies) == 0 {
 		return nil
 	}
+
 	out := protocol.GetDataEncoder(e.protocolType())
 	defer protocol.PutDataEncoder(e.protocolType(), out)
 	for _, reply := range replies {
@@ -81,6 +83,7 @@ func (e encoding) frame(replies ...*protocol.Reply) *sock.Frame {
 			return sock.Closing(disconnectInappropriate, "a message cannot be encoded")
 		}
 	}
+
 	if e == protobuf {
 		return sock.Binary(out.FinishNoCopy())
 	}
@@ -97,6 +100,7 @@ type event struct {
 	}
 }
 
+// decodeEvent is the function for Frame.Memo that makes an event of a frame.
 func decodeEvent(f *sock.Frame) any {
 	ev := new(event)
 	ev.data, _ = ev.Decode(f.Payload()) // The hub has encoded it.

@@ -43,6 +43,7 @@ func (c Config) Handler(hub *wsfanout.Hub) http.Handler {
 	})
 }
 
+// connectKey is the context key of the client's *protocol.ConnectRequest.
 type connectKey struct{}
 
 // ConnectData returns the data and the emulated headers of a client's connect command. The context
@@ -57,10 +58,12 @@ func ConnectData(ctx context.Context) (data []byte, header http.Header) {
 	return slices.Clone(connect.GetData()), header
 }
 
+// Context adds the connect command to ctx, for ConnectData.
 func (s *session) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, connectKey{}, s.hello)
 }
 
+// dataKey is the context key of a subscription's data.
 type dataKey struct{}
 
 // SubscribeData returns the data that a client has sent with its subscription to a channel. The
@@ -83,6 +86,7 @@ func (s *session) TopicContext(ctx context.Context, name string) context.Context
 	return ctx
 }
 
+// encodingOf returns the encoding that a handshake selects by its subprotocols or its query.
 func encodingOf(r *http.Request) encoding {
 	offers := strings.FieldsFunc(strings.Join(r.Header.Values("Sec-WebSocket-Protocol"), ","),
 		func(r rune) bool { return r == ',' || r == ' ' })

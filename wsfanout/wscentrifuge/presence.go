@@ -23,6 +23,7 @@ type member struct {
 	ChanInfo []byte `json:"s,omitempty"`
 }
 
+// checkInfo refuses info that is too large for presence.
 func checkInfo(source string, info []byte) error {
 	if len(info) > 1<<10 {
 		return fmt.Errorf("wscentrifuge: %s has %d bytes: shorten it to 1 KiB", source, len(info))
@@ -30,6 +31,8 @@ func checkInfo(source string, info []byte) error {
 	return nil
 }
 
+// Identified calls Config.ConnInfo for an authenticated connection, and reports whether presence
+// lists it by connection.
 func (s *session) Identified(id wsfanout.Identity) (perConn bool, err error) {
 	if s.cfg.ConnInfo != nil {
 		s.user, s.info = id.User, s.cfg.ConnInfo(id)
@@ -37,6 +40,7 @@ func (s *session) Identified(id wsfanout.Identity) (perConn bool, err error) {
 	return s.cfg.ConnInfo != nil, checkInfo("Config.ConnInfo", s.info)
 }
 
+// Member returns the name of this connection in a topic's presence.
 func (s *session) Member(topic string) string {
 	info := s.tokenOf(topic).grant().Info
 	s.mu.Lock()
@@ -74,26 +78,29 @@ func (m member) info(e encoding) *protocol.ClientInfo {
 	return &protocol.ClientInfo{Client: m.Client, User: m.User, ConnInfo: e.payload(m.ConnInfo), ChanInfo: e.payload(m.ChanInfo)}
 }
 
+// presenceEventLocked translates a presence frame into join and leave pushes. Those for a change
+// are encoded once for all subscribers.
 func (s *session) presenceEventLocked(c *channel, ev *event) *sock.Frame {
-	toldAt := c.toldAt
-	c.toldAt = time.Now().UnixMicro()
+	presenceAt := c.presenceAt
+	c.presenceAt = time.Now().UnixMicro()
 	if !ev.Full {
 		p := &ev.pushes[s.encoding]
 		p.once.Do(func() { p.frame = s.changes(c.name, s.members(ev.Join), s.members(ev.Leave)) })
 		return p.frame
 	}
+
 	// A whole list can hold the connection's own join and later ones, which get no other event.
 	all := s.members(ev.Users)
 	self := slices.IndexFunc(all, func(m member) bool { return m.Client == s.client })
 	if self < 0 {
 		return nil
 	}
-	since := max(toldAt, all[self].Joined)
+	since := max(presenceAt, all[self].Joined)
 	return s.changes(c.name, slices.DeleteFunc(all, func(m member) bool { return m.Joined < since }), nil)
 }
 
-// changes puts leaves first, because a connection that has subscribed again is in both lists. One
-// that has only changed its info gets no event.
+// changes returns the pushes for joins and leaves. It puts leaves first, because a connection that
+// has subscribed again is in both lists. One that has only changed its info gets no event.
 func (s *session) changes(name string, joined, left []member) *sock.Frame {
 	var pushes []*protocol.Reply
 	for _, m := range left {
@@ -111,9 +118,12 @@ func (s *session) changes(name string, joined, left []member) *sock.Frame {
 	return s.encoding.frame(pushes...)
 }
 
+// presence replies to a presence or a presence stats command.
 func (r request) presence() {
 	name := r.command.GetPresence().GetChannel() + r.command.GetPresenceStats().GetChannel()
 	names, count, code := r.conn.Presence(r.ctx, name, r.command.Presence != nil)
+
+	// With ConnInfo, count is that of the connections, so the users are counted separately.
 	users := count
 	if code == "" && r.command.Presence == nil && r.cfg.ConnInfo != nil {
 		var err error
@@ -121,6 +131,7 @@ func (r request) presence() {
 			code = frame.Failed
 		}
 	}
+
 	switch {
 	case code != "":
 		r.reply(refusal(0, code, ""))

@@ -45,6 +45,7 @@ var _ gateway.Extension[wsfanout.Identity] = (*session)(nil)
 
 func (s *session) Subprotocols() []string { return []string{s.encoding.subprotocol()} }
 
+// newRefLocked returns a ref for a frame to the hub.
 func (s *session) newRefLocked() uint64 {
 	s.lastRef++
 	return s.lastRef
@@ -60,6 +61,7 @@ func (a action) frame() *sock.Frame {
 	return f
 }
 
+// Translate returns the frame that the client gets for a frame of the hub or an action, or nil.
 func (s *session) Translate(f *sock.Frame) *sock.Frame {
 	memo := f.Memo(decodeEvent)
 	s.mu.Lock()
@@ -68,6 +70,7 @@ func (s *session) Translate(f *sock.Frame) *sock.Frame {
 	if !ok {
 		return memo.(action)()
 	}
+
 	switch ev.Type {
 	case frame.Hello:
 		// The hub may ping a fifth of its interval late.
@@ -86,6 +89,7 @@ func (s *session) Translate(f *sock.Frame) *sock.Frame {
 		if s.connected {
 			return s.encoding.frame(message)
 		}
+
 		s.earlyBytes += f.Len()
 		if s.earlyBytes > maxEarlyBytes {
 			return sock.Closing(disconnectSlow, "too much data before the connection was established")
@@ -106,6 +110,7 @@ func (s *session) doneLocked(ev *event) *sock.Frame {
 		return nil
 	}
 	delete(s.pending, ev.Ref)
+
 	reply := &protocol.Reply{Id: command.Id}
 	switch {
 	case command.Refresh != nil && ev.Code == frame.Forbidden:
@@ -133,6 +138,8 @@ func refreshAfter(left time.Duration) uint32 {
 	return uint32(max(1, (left-min(left/4, 30*time.Second))/time.Second))
 }
 
+// TranslateClose returns the close frame for a close code of the hub, and a frame to send before
+// it, or nil.
 func (s *session) TranslateClose(code int, reason string) (last, closing *sock.Frame) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,31 +11,33 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// answerTimeout bounds a wait for a topic's leader. An SDK has given up by then.
-const answerTimeout = 30 * time.Second
+// responseTimeout bounds a wait for a topic's leader. An SDK has given up by then.
+const responseTimeout = 30 * time.Second
 
-// flagMustRecover in a subscribe command asks for an error in place of a failed recovery. An SDK
+// flagMustRecover in a subscribe command requests an error in place of a failed recovery. An SDK
 // with the option getState sets it, and reloads the app's state only after that error.
 const flagMustRecover = 2
 
 // await waits until the hub has settled a request. Otherwise it closes the socket and returns false.
 func (r request) await(c *channel) bool {
-	var answered chan struct{}
-	r.locked(func() { answered = c.answered })
-	if answered == nil {
+	var settled chan struct{}
+	r.locked(func() { settled = c.settled })
+	if settled == nil {
 		return true
 	}
+
 	select {
-	case <-answered:
+	case <-settled:
 		return true
 	case <-r.ctx.Done():
-	case <-time.After(answerTimeout):
+	case <-time.After(responseTimeout):
 		r.conn.Close(disconnectServerError, "a subscription did not start in time")
 	}
 	return false
 }
 
-// connect runs after the hub's OnConnect, so the reply can hold the subscriptions made there.
+// connect handles the connect command. It runs after the hub's OnConnect, so the reply can hold the
+// subscriptions made there.
 func (r request) connect() {
 	connect := r.command.Connect
 	var again bool
@@ -48,6 +50,7 @@ func (r request) connect() {
 		return
 	}
 
+	// Recover the subscriptions for which the command has a position. Their results are part of the reply.
 	var recovering []*channel
 	var requests []frame.Client
 	r.locked(func() {
@@ -67,6 +70,7 @@ func (r request) connect() {
 		}
 	}
 
+	// Send the reply with the withheld results. A channel that has missed something meanwhile then subscribes again from its position.
 	requests = nil
 	refreshes := connect.Token != "" && r.conn.Refreshes()
 	r.conn.Send(r.ctx, action(func() *sock.Frame {
@@ -75,6 +79,7 @@ func (r request) connect() {
 		if result.Expires {
 			result.Ttl = refreshAfter(time.Until(r.expires))
 		}
+
 		result.Subs = map[string]*protocol.SubscribeResult{}
 		for name, c := range r.channels {
 			if c.state != withheld {
@@ -85,6 +90,7 @@ func (r request) connect() {
 				requests = append(requests, r.requestLocked(c, c.pos))
 			}
 		}
+
 		replies := append([]*protocol.Reply{{Id: r.command.Id, Connect: result}}, r.early...)
 		r.connected = true
 		r.greeting = nil
@@ -94,18 +100,22 @@ func (r request) connect() {
 	r.handleAll(requests)
 }
 
+// handleAll passes frames to the hub as if the client had sent them.
 func (r request) handleAll(frames []frame.Client) {
 	for _, f := range frames {
 		r.conn.Handle(r.ctx, f)
 	}
 }
 
+// subscribe handles a subscribe command. The reply follows from the hub's response; see
+// respondedLocked.
 func (r request) subscribe() {
 	sub := r.command.Subscribe
 	if (sub.Token != "" && r.cfg.VerifyToken == nil) || sub.Tf != nil || sub.Type != 0 {
 		r.unsupported("a token, filter or type in a subscription")
 		return
 	}
+
 	var from frame.Position
 	if sub.Recover {
 		from = frame.Position{Epoch: sub.Epoch, Offset: sub.Offset}
@@ -113,11 +123,12 @@ func (r request) subscribe() {
 	c := &channel{
 		name:        sub.Channel,
 		id:          r.command.Id,
-		asked:       r.received,
+		requestedAt: r.received,
 		result:      newResult(sub.Recover),
 		mustRecover: sub.Recover && sub.Flag&flagMustRecover != 0,
 		data:        slices.Clone(sub.Data),
 	}
+
 	r.ctx = context.WithValue(r.ctx, dataKey{}, c.data)
 	if r.cfg.VerifyToken != nil {
 		r.ctx, c.token = withToken(r.ctx, sub.Token)
@@ -130,6 +141,7 @@ func (r request) subscribe() {
 		}
 		from.Epoch = end.Epoch
 	}
+
 	var old *channel
 	var f frame.Client
 	r.locked(func() {
@@ -142,6 +154,7 @@ func (r request) subscribe() {
 		r.reply(failure(0, errorAlreadySubscribed, "already subscribed"))
 		return
 	}
+
 	r.conn.Handle(r.ctx, f)
 	if r.cfg.VerifyToken != nil {
 		r.conn.Expire(c.name, c.token.grant().Expires)
@@ -149,6 +162,7 @@ func (r request) subscribe() {
 	if c.mustRecover && !r.await(c) {
 		return
 	}
+
 	var refused bool
 	r.locked(func() { refused = r.channels[c.name] == nil })
 	if refused && (old != nil || c.mustRecover) {
@@ -157,7 +171,8 @@ func (r request) subscribe() {
 	}
 }
 
-// unsubscribe first lets a subscribe command get its reply, for which the SDK would wait in vain.
+// unsubscribe ends a subscription. It first lets a subscribe command get its reply, for which the
+// SDK would otherwise wait in vain.
 func (r request) unsubscribe() {
 	name := r.command.Unsubscribe.Channel
 	var c *channel
@@ -165,6 +180,7 @@ func (r request) unsubscribe() {
 	if c != nil && !r.await(c) {
 		return
 	}
+
 	r.conn.Handle(r.ctx, frame.Client{Type: frame.Unsubscribe, Names: []string{name}})
 	r.locked(func() { delete(r.channels, name) })
 	r.reply(&protocol.Reply{Unsubscribe: &protocol.UnsubscribeResult{}})

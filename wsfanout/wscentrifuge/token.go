@@ -26,6 +26,7 @@ type Grant struct {
 
 func (g Grant) expired() bool { return passed(g.Expires) }
 
+// passed reports whether a time has come. The zero time never does.
 func passed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
 // A token is a subscription token. Its methods accept nil, which stands for none.
@@ -34,6 +35,7 @@ type token struct {
 	verified atomic.Pointer[Grant]
 }
 
+// tokenKey is the context key of a command's *token.
 type tokenKey struct{}
 
 // withToken returns a context in which a command's token takes the place of the channel's.
@@ -44,6 +46,7 @@ func withToken(ctx context.Context, text string) (_ context.Context, t *token) {
 	return context.WithValue(ctx, tokenKey{}, t), t
 }
 
+// grant returns the result of the token's latest verification, or zero.
 func (t *token) grant() Grant {
 	if t == nil || t.verified.Load() == nil {
 		return Grant{}
@@ -51,6 +54,7 @@ func (t *token) grant() Grant {
 	return *t.verified.Load()
 }
 
+// ttl returns the fields Expires and Ttl of a reply.
 func (t *token) ttl() (expires bool, seconds uint32) {
 	if at := t.grant().Expires; !at.IsZero() {
 		return true, refreshAfter(time.Until(at))
@@ -67,6 +71,7 @@ func (t *token) refusal(id uint32, code, message string) *protocol.Reply {
 	return refusal(id, code, message)
 }
 
+// tokenOf returns the token of a channel, or nil.
 func (s *session) tokenOf(name string) *token {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,6 +81,8 @@ func (s *session) tokenOf(name string) *token {
 	return nil
 }
 
+// Authorizer returns the check that replaces the hub's Authorize for a subscription with a token,
+// or nil if it has none.
 func (s *session) Authorizer(ctx context.Context, name string) func(context.Context, wsfanout.Identity, string) error {
 	t, ok := ctx.Value(tokenKey{}).(*token)
 	if !ok {
@@ -84,9 +91,11 @@ func (s *session) Authorizer(ctx context.Context, name string) func(context.Cont
 	if t == nil {
 		return nil
 	}
+
 	s.mu.Lock()
 	client := s.client
 	s.mu.Unlock()
+
 	return func(ctx context.Context, id wsfanout.Identity, name string) error {
 		g, err := s.cfg.VerifyToken(context.WithValue(ctx, clientid.Key{}, client), id, t.text)
 		if err != nil {
@@ -94,12 +103,14 @@ func (s *session) Authorizer(ctx context.Context, name string) func(context.Cont
 		} else if g.User != id.User || g.Channel != name {
 			return fmt.Errorf("%w: the token is for another user or channel", wsfanout.ErrForbidden)
 		}
+
 		// UseBy no longer matters for a token that was valid when the client presented it.
 		earlier := t.verified.Load()
 		if passed(g.UseBy) && (earlier == nil || earlier.expired()) {
 			g.Expires = g.UseBy
 		}
 		t.verified.Store(&g)
+
 		if g.expired() {
 			return fmt.Errorf("%w: the token has expired", wsfanout.ErrForbidden)
 		}

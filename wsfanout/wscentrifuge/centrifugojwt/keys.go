@@ -23,6 +23,8 @@ var algorithmOfCurve = map[elliptic.Curve]string{
 	elliptic.P256(): "ES256", elliptic.P384(): "ES384", elliptic.P521(): "ES512",
 }
 
+// isPublicPEM reports whether a secret is really a public key or a certificate, with which anyone
+// could sign tokens.
 func isPublicPEM(secret []byte) bool {
 	return bytes.Contains(secret, []byte("PUBLIC KEY-----")) || bytes.Contains(secret, []byte("CERTIFICATE-----"))
 }

@@ -106,6 +106,7 @@ func (l *refusalLog) due(why refusal) (logger *slog.Logger, suppressed int) {
 	return cmp.Or(l.logger, slog.Default()), suppressed
 }
 
+// record logs a refusal, if that is due for its cause.
 func (l *refusalLog) record(why refusal, attrs ...any) {
 	logger, suppressed := l.due(why)
 	if logger == nil {

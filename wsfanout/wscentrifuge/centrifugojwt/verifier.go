@@ -92,8 +92,8 @@ func claimsOf(id wsfanout.Identity) Claims {
 	return claims
 }
 
-// errOutdated is the error for a token that cannot be verified, but says itself that it has expired.
-// An SDK fetches another token only if it is told of the expiry.
+// errOutdated is the error for a token that cannot be verified, but says itself that it has
+// expired. An SDK fetches another token only if it learns of the expiry.
 var errOutdated error = lookupError{errors.New("the token has expired, and its key may have been retired")}
 
 // parse checks everything but a token's kind and times. With errOutdated, it returns a payload that
@@ -133,6 +133,7 @@ func (v *Verifier) refuseUnverified(err error) error {
 	return forbidden(err.Error())
 }
 
+// authenticate is the hub's AuthenticateFrame.
 func (v *Verifier) authenticate(ctx context.Context, token []byte) (wsfanout.Identity, error) {
 	id, err := v.identify(ctx, string(token))
 	if errors.Is(err, errOutdated) {
@@ -141,6 +142,8 @@ func (v *Verifier) authenticate(ctx context.Context, token []byte) (wsfanout.Ide
 	return id, err
 }
 
+// identify returns the identity of a connection token. If the token is expired or early, the
+// identity has expired, which makes the client fetch another.
 func (v *Verifier) identify(ctx context.Context, token string) (wsfanout.Identity, error) {
 	p, err := v.parse(ctx, token)
 	if err != nil {
@@ -178,6 +181,7 @@ func (v *Verifier) refresh(ctx context.Context, old wsfanout.Identity, token str
 	return id, nil
 }
 
+// grant is the endpoint's VerifyToken.
 func (v *Verifier) grant(ctx context.Context, id wsfanout.Identity, token string) (wscentrifuge.Grant, error) {
 	p, err := v.parse(ctx, token)
 	if errors.Is(err, errOutdated) {
@@ -186,6 +190,7 @@ func (v *Verifier) grant(ctx context.Context, id wsfanout.Identity, token string
 	if err != nil {
 		return wscentrifuge.Grant{}, err
 	}
+
 	if p.Channel == "" {
 		return wscentrifuge.Grant{}, v.log.forbid(refusedNoChannel)
 	}

@@ -220,13 +220,15 @@ func (c *Client) run(ctx context.Context) {
 		// has ended without a fault is followed by an immediate attempt.
 		at++
 		delay := s.retry
-		if refused && status.code == http.StatusServiceUnavailable && status.retryAfter > 0 && len(c.cfg.URLs) == 1 {
+		unavailable := refused && status.code == http.StatusServiceUnavailable
+		if unavailable && status.retryAfter > 0 && len(c.cfg.URLs) == 1 {
 			delay = status.retryAfter + mathrand.N(status.retryAfter)
 		}
 		if lasted > stableTime {
 			fails = 0
 		}
-		if delay > 0 || (lasted > time.Second && !isFault(err)) {
+		endedNormally := lasted > time.Second && !isFault(err)
+		if delay > 0 || endedNormally {
 			fails = 0
 		} else {
 			fails++

@@ -134,7 +134,8 @@ func dialEventStream(ctx context.Context, cfg *Config, u *url.URL, header http.H
 		return nil, refusal(resp, fmt.Errorf("event stream refused: %s", resp.Status))
 	}
 
-	l.body, l.lines = resp.Body, bufio.NewScanner(resp.Body)
+	l.body = resp.Body
+	l.lines = bufio.NewScanner(resp.Body)
 	l.lines.Buffer(nil, int(min(cfg.MaxFrame, 1<<30))+len("data: \n"))
 
 	// The first event has the stream's secret.
@@ -201,14 +202,16 @@ func (l *eventStream) write(ctx context.Context, p packet) error {
 	l.seq++
 	body := fmt.Appendf(nil, "%s %d\n%s", l.secret, l.seq, p.b)
 
-	for attempt, renewed := 1, false; ; attempt++ {
+	renewed := false
+	for attempt := 1; ; attempt++ {
 		status, err := l.post(ctx, body)
 		if status == http.StatusNoContent {
 			return nil
 		}
 
 		// Middleware in front of the hub may find that the token has expired.
-		if (status == http.StatusUnauthorized || status == http.StatusForbidden) && l.cfg.Token != nil && !renewed {
+		denied := status == http.StatusUnauthorized || status == http.StatusForbidden
+		if denied && l.cfg.Token != nil && !renewed {
 			token, err := l.cfg.Token(ctx)
 			if err != nil {
 				return fmt.Errorf("client: token: %w", err)

@@ -75,7 +75,8 @@ func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 // goroutines.
 func (c *Client) handleHello(ctx context.Context, s *session, f *frame.Server) {
 	c.count.connects.Add(1)
-	s.greetedAt, s.limits = time.Now(), f.Limits
+	s.greetedAt = time.Now()
+	s.limits = f.Limits
 	s.binary = f.Binary
 	s.ping = time.Duration(min(f.Ping, (24*time.Hour).Milliseconds())) * time.Millisecond
 

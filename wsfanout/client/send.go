@@ -73,7 +73,9 @@ func (c *Client) refresh(ctx, tokenCtx context.Context) error {
 	err := c.call(ctx, f, nil).err
 
 	// Middleware checks the token of an event stream's POST requests, even if the hub cannot.
-	if e, ok := errors.AsType[*Error](err); s != nil && c.cfg.Token != nil && (err == nil || (ok && e.Code == frame.Unsupported)) {
+	e, refused := errors.AsType[*Error](err)
+	tokenIsUsable := err == nil || (refused && e.Code == frame.Unsupported)
+	if s != nil && c.cfg.Token != nil && tokenIsUsable {
 		if stream, ok := s.link.(*eventStream); ok {
 			stream.token.Store(&f.Token)
 		}
@@ -117,13 +119,21 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	case <-ctx.Done():
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// A call that has not been sent is only removed. One that the hub has is canceled there, if possible.
-		switch queued := call.cost > 0 && s.hubTakesPings(); {
-		case queued && !call.cancelable: // It takes up room in the hub's queue until its response.
-		case s.removeLocked(call.ref) != nil && queued:
-			s.sendUrgentLocked(frame.Client{Type: frame.Cancel, Ref: call.ref})
-		}
+		s.abandonLocked(call)
 		return result{err: fmt.Errorf("%w: %w", ErrUncertain, context.Cause(ctx))}
+	}
+}
+
+// abandonLocked forgets a call whose caller has given up, and cancels it at the hub if that has it.
+func (s *session) abandonLocked(call *call) {
+	queued := call.cost > 0 && s.hubTakesPings()
+	if queued && !call.cancelable {
+		return // It takes up room in the hub's queue until its response.
+	}
+
+	wasPending := s.removeLocked(call.ref) != nil
+	if wasPending && queued {
+		s.sendUrgentLocked(frame.Client{Type: frame.Cancel, Ref: call.ref})
 	}
 }
 
@@ -173,7 +183,8 @@ func (s *session) nextCallLocked() *call {
 		if wanted && s.hubTakesPings() && s.inFlight > 0 && s.inFlight+len(call.packet.b)+frame.CallOverhead > s.limits.Queue {
 			break
 		}
-		s.calls[0], s.calls = nil, s.calls[1:]
+		s.calls[0] = nil
+		s.calls = s.calls[1:]
 		if wanted {
 			return call
 		}
@@ -227,7 +238,8 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 	}
 	flush()
 
-	f.Type, f.Ref = frame.Subscribe, s.ref
+	f.Type = frame.Subscribe
+	f.Ref = s.ref
 	for _, name := range s.subscribe {
 		if t := c.topics[name]; t != nil && t.Ref == s.ref {
 			cursor := t.Cursor().String()

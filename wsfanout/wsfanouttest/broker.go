@@ -283,7 +283,8 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 		var ids []string
 		var data [][]byte
 		for i := range 20 {
-			ids, data = append(ids, fmt.Sprint(i)), append(data, fmt.Append(nil, i))
+			ids = append(ids, fmt.Sprint(i))
+			data = append(data, fmt.Append(nil, i))
 		}
 
 		n, _, err := batcher.AppendBatch(ctx, l.ID, "a", ids, 0, data)

@@ -139,8 +139,10 @@ func (n *Network) SetFate(of, by *Transport, fate string) {
 func (n *Network) Cut(a, b *Transport) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut[[2]string{a.id, b.id}], n.cut[[2]string{b.id, a.id}] = true, true
-	a.fates[b.id], b.fates[a.id] = "failed", "failed"
+	n.cut[[2]string{a.id, b.id}] = true
+	n.cut[[2]string{b.id, a.id}] = true
+	a.fates[b.id] = "failed"
+	b.fates[a.id] = "failed"
 	a.changed()
 	b.changed()
 }
@@ -151,7 +153,8 @@ func (n *Network) Heal(a, b *Transport) {
 	defer n.mu.Unlock()
 	delete(n.cut, [2]string{a.id, b.id})
 	delete(n.cut, [2]string{b.id, a.id})
-	a.fates[b.id], b.fates[a.id] = "alive", "alive"
+	a.fates[b.id] = "alive"
+	b.fates[a.id] = "alive"
 	a.changed()
 	b.changed()
 	n.wake()
@@ -258,13 +261,16 @@ func (t *Transport) Post(ctx context.Context, to, topic string, payload []byte) 
 // network closes.
 func (t *Transport) deliver(to *Transport, q *queue) {
 	n := t.net
+	ended := func() bool { return n.ended || t.dead || to.dead }
+	held := func() bool { return t.paused || to.paused || n.cut[[2]string{t.id, to.id}] }
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for {
-		for !n.ended && !t.dead && !to.dead && (len(q.items) == 0 || t.paused || to.paused || n.cut[[2]string{t.id, to.id}]) {
+		for !ended() && (len(q.items) == 0 || held()) {
 			q.cond.Wait()
 		}
-		if n.ended || t.dead || to.dead {
+		if ended() {
 			q.items = nil
 			return
 		}

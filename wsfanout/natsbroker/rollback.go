@@ -111,7 +111,9 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 
 	d.mu.Lock()
 	d.pinLocked()
-	pinned, suspected, lastVerified := slices.Clone(d.pinned), d.suspected, d.lastVerified
+	pinned := slices.Clone(d.pinned)
+	suspected := d.suspected
+	lastVerified := d.lastVerified
 	d.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

@@ -57,7 +57,8 @@ func (b *Broker) open(ctx context.Context) (jetstream.Stream, error) {
 		s, err := b.js.Stream(ctx, b.cfg.Stream)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			want := withStore(b.cfg.apply(newStream(b.cfg.Stream)), nuid.Next())
-			if s, err = withBatches(ctx, want, b.js.CreateStream); errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
+			s, err = withBatches(ctx, want, b.js.CreateStream)
+			if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
 				continue // another process was faster
 			}
 			return s, err

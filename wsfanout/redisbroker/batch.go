@@ -71,7 +71,9 @@ var requests = sync.Pool{New: func() any { return &request{done: make(chan struc
 func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any) (any, error) {
 	for try := 0; ; try++ {
 		r := requests.Get().(*request)
-		r.keys, r.args, r.abandoned = keys, args, ctx.Done()
+		r.keys = keys
+		r.args = args
+		r.abandoned = ctx.Done()
 		if err := b.enqueue(ctx, op, r); err != nil {
 			return nil, err
 		}
@@ -96,7 +98,10 @@ func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any
 // isRedirection reports whether a cluster has refused a request because its slot has moved or is
 // moving.
 func isRedirection(err error) bool {
-	return err != nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK") || redis.HasErrorPrefix(err, "TRYAGAIN"))
+	if err == nil {
+		return false
+	}
+	return redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK") || redis.HasErrorPrefix(err, "TRYAGAIN")
 }
 
 // enqueue adds a request to the queue of its master and operation, which it starts if necessary.
@@ -128,7 +133,8 @@ func (b *batcher) enqueue(ctx context.Context, op *operation, r *request) error 
 	if op == opSend && q.weight > maxSendQueue {
 		return errors.New("the server does not keep up")
 	}
-	q.requests, q.weight = append(q.requests, r), q.weight+r.weight
+	q.requests = append(q.requests, r)
+	q.weight += r.weight
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -149,7 +155,8 @@ func (b *batcher) take(batch []*request, key queueKey, retire bool) []*request {
 		select {
 		case <-r.abandoned:
 		default:
-			batch, weight = append(batch, r), weight+r.weight
+			batch = append(batch, r)
+			weight += r.weight
 		}
 	}
 

@@ -58,7 +58,9 @@ func (c *Config) validate() error {
 }
 
 func (c *Config) setDefaults() {
-	c.Prefix, c.TTL, c.MaxPerTopic = cmp.Or(c.Prefix, "nines:"), cmp.Or(c.TTL, time.Hour), cmp.Or(c.MaxPerTopic, defaultMaxPerTopic)
+	c.Prefix = cmp.Or(c.Prefix, "nines:")
+	c.TTL = cmp.Or(c.TTL, time.Hour)
+	c.MaxPerTopic = cmp.Or(c.MaxPerTopic, defaultMaxPerTopic)
 }
 
 var escaper = strings.NewReplacer("%", "%25", "}", "%7D")

@@ -37,7 +37,8 @@ func (r *recentWrites) note(w write, stored bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.servers[w.master] != w.server {
-		r.servers[w.master], r.changed = w.server, now
+		r.servers[w.master] = w.server
+		r.changed = now
 	}
 	if stored {
 		r.last[w] = now

@@ -31,7 +31,8 @@ func (b *batcher) transact(ctx context.Context, key queueKey, batch []*request, 
 	slots := make(chan struct{}, max(1, key.master.Options().PoolSize/4)) // The pool is shared.
 	var wg sync.WaitGroup
 	for i := range calls {
-		call, group := redis.NewCmd(ctx), batch[i*perCall:][:perCall]
+		call := redis.NewCmd(ctx)
+		group := batch[i*perCall:][:perCall]
 		calls[i] = call
 		slots <- struct{}{}
 		wg.Go(func() {

@@ -43,7 +43,8 @@ type follower struct {
 
 // Follow implements wsfanout.Broker. The followers of one master are called one at a time.
 func (b *Broker) Follow(ctx context.Context, topic string, fn func(wsfanout.Entry), onLoss func()) (func(), error) {
-	cs, name := &b.channels, b.servers.key(topic)
+	cs := &b.channels
+	name := b.servers.key(topic)
 	f := &follower{fn: fn, onLoss: onLoss}
 	stop := sync.OnceFunc(func() { cs.remove(name, f) })
 	ready := cs.add(name, f)
@@ -100,7 +101,10 @@ func (cs *channels) subscribe(ctx context.Context, name string) {
 	defer cs.mu.Unlock()
 	c := cs.byName[name]
 	cs.broken = cs.broken || err != nil
-	if err != nil || c == nil || (c.session != nil && c.session.master == master) {
+	if err != nil || c == nil {
+		return
+	}
+	if c.session != nil && c.session.master == master {
 		return
 	}
 

@@ -85,12 +85,15 @@ func (b *Broker) AppendNext(
 	all := make([]any, 2*n+5)
 	keys := all[:n+1]
 	args := all[n+1:]
-	keys[0], args[0], args[1] = key, n, max(1, idTTL.Milliseconds())
+	keys[0] = key
+	args[0] = n
+	args[1] = max(1, idTTL.Milliseconds())
 	limits := hint.LimitsOf(ctx)
 	args[2] = limits.Age.Milliseconds()
 	args[3] = limits.Bytes
 	for i, id := range ids {
-		keys[1+i], args[4+i] = key+":"+id, data[i]
+		keys[1+i] = key + ":" + id
+		args[4+i] = data[i]
 	}
 
 	reply, err := b.requests.do(ctx, opSequence, keys, args...)

@@ -61,7 +61,8 @@ func newResult(recovering bool) *protocol.SubscribeResult {
 // requestLocked returns the frame that subscribes c from a position. A position that is not a hub's,
 // such as one from another server, starts at the topic's end.
 func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
-	c.state, c.ref = requested, s.newRefLocked()
+	c.state = requested
+	c.ref = s.newRefLocked()
 	c.missed = false
 	c.settled = make(chan struct{})
 	s.channels[c.name] = c
@@ -76,7 +77,8 @@ func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
 
 // replaceable reports whether another subscribe command is a retry, which error 105 would end.
 func (c *channel) replaceable() bool {
-	return c.state == interrupted || c.state == expired || (c.id != 0 && (c.result != nil || c.late))
+	mayLackResult := c.id != 0 && (c.result != nil || c.late)
+	return c.state == interrupted || c.state == expired || mayLackResult
 }
 
 // settle ends the wait of await.
@@ -91,14 +93,15 @@ func (c *channel) settle() {
 // it, if anything.
 func (s *session) topicEventLocked(ev *event) *sock.Frame {
 	c := s.channels[ev.Topic]
-	if (c == nil || c.state == expired) && ev.Type == frame.Subscribed && ev.Ref == 0 { // The server has subscribed.
+	subscribedByServer := ev.Type == frame.Subscribed && ev.Ref == 0
+	if subscribedByServer && (c == nil || c.state == expired) {
 		c = &channel{name: ev.Topic, result: newResult(false)}
 		s.channels[c.name] = c
 	}
 
 	switch {
 	case c == nil, c.state == expired:
-	case c.state == requested && (ev.Ref != c.ref || (ev.Type != frame.Subscribed && ev.Type != frame.Denied)):
+	case c.state == requested && !c.isResponse(ev):
 		// The frame belongs to an earlier subscription.
 	case ev.Type == frame.Denied:
 		return s.deniedLocked(c, ev)
@@ -117,6 +120,11 @@ func (s *session) topicEventLocked(ev *event) *sock.Frame {
 	return nil
 }
 
+// isResponse reports whether a frame is the hub's response to the channel's latest request.
+func (c *channel) isResponse(ev *event) bool {
+	return ev.Ref == c.ref && (ev.Type == frame.Subscribed || ev.Type == frame.Denied)
+}
+
 // replacesExpiredToken names the SDKs that subscribe again after unsubscribeExpired.
 // They may wait for a token for any length of time.
 var replacesExpiredToken = map[string]bool{"js": true, "swift": true, "java": true, "go": true, "python": true}
@@ -128,7 +136,7 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	c.settle()
 
 	switch {
-	case c.result == nil && (ev.Code == gateway.Expired || (ev.Code == frame.Forbidden && c.token.grant().expired())):
+	case c.result == nil && c.deniedForExpiry(ev):
 		if !replacesExpiredToken[s.hello.Name] {
 			s.channels[c.name] = &channel{name: c.name, state: expired}
 			s.expectSubscribeLocked(s.channels[c.name])
@@ -142,6 +150,11 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 		return sock.Closing(disconnectServerError, "a subscription could not be authorized")
 	}
 	return nil
+}
+
+// deniedForExpiry reports whether the cause of a denied frame is that the channel's token has expired.
+func (c *channel) deniedForExpiry(ev *event) bool {
+	return ev.Code == gateway.Expired || (ev.Code == frame.Forbidden && c.token.grant().expired())
 }
 
 // unsubscribed returns the push that ends the subscription.
@@ -160,7 +173,8 @@ func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
 		return nil
 	}
 
-	c.pos, c.until = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}, ev.Offset+uint64(ev.N)
+	c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
+	c.until = ev.Offset + uint64(ev.N)
 	c.span = ev.Span
 	c.result.Recovered = ev.Kind == frame.Resumed
 	if ev.N > 0 && ev.Kind != frame.Fresh {

@@ -175,7 +175,8 @@ func (r request) history() {
 
 	var page []gateway.Message
 	// Paging back from offset 0 means from an archived message, whose position the client lacks.
-	gap := !since.Valid() || (h.Reverse && since.Epoch != "" && since.Offset == 0)
+	fromArchived := h.Reverse && since.Epoch != "" && since.Offset == 0
+	gap := !since.Valid() || fromArchived
 	if f.Limit != 0 && !gap {
 		page, gap, code = r.conn.History(r.ctx, f)
 	}

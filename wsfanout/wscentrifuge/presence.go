@@ -35,7 +35,8 @@ func checkInfo(source string, info []byte) error {
 // lists it by connection.
 func (s *session) Identified(id wsfanout.Identity) (perConn bool, err error) {
 	if s.cfg.ConnInfo != nil {
-		s.user, s.info = id.User, s.cfg.ConnInfo(id)
+		s.info = s.cfg.ConnInfo(id)
+		s.user = id.User
 	}
 	return s.cfg.ConnInfo != nil, checkInfo("Config.ConnInfo", s.info)
 }

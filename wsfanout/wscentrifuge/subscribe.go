@@ -85,7 +85,9 @@ func (r request) connect() {
 			if c.state != withheld {
 				continue
 			}
-			result.Subs[name], c.result, c.state = c.result, nil, live
+			result.Subs[name] = c.result
+			c.result = nil
+			c.state = live
 			if c.missed {
 				requests = append(requests, r.requestLocked(c, c.pos))
 			}
@@ -111,7 +113,8 @@ func (r request) handleAll(frames []frame.Client) {
 // respondedLocked.
 func (r request) subscribe() {
 	sub := r.command.Subscribe
-	if (sub.Token != "" && r.cfg.VerifyToken == nil) || sub.Tf != nil || sub.Type != 0 {
+	unverifiableToken := sub.Token != "" && r.cfg.VerifyToken == nil
+	if unverifiableToken || sub.Tf != nil || sub.Type != 0 {
 		r.unsupported("a token, filter or type in a subscription")
 		return
 	}

@@ -124,19 +124,25 @@ func (r request) refreshToken() {
 	ctx, t := withToken(r.ctx, r.command.SubRefresh.Token)
 	if r.cfg.VerifyToken == nil || r.command.SubRefresh.Type != 0 {
 		r.unsupported("this command")
-	} else if t == nil {
-		r.reply(failure(0, errorBadRequest, "the token is missing"))
-	} else if code := r.conn.Authorize(ctx, name); code != "" {
-		r.reply(t.refusal(0, code, ""))
-	} else {
-		r.locked(func() {
-			if c := r.channels[name]; c != nil { // If it has just expired, an error would end the SDK's retry.
-				c.token = t
-			}
-		})
-		r.conn.Expire(name, t.grant().Expires)
-		r.updateInfo(name, t.grant().Info)
-		expires, ttl := t.ttl()
-		r.reply(&protocol.Reply{SubRefresh: &protocol.SubRefreshResult{Expires: expires, Ttl: ttl}})
+		return
 	}
+	if t == nil {
+		r.reply(failure(0, errorBadRequest, "the token is missing"))
+		return
+	}
+	if code := r.conn.Authorize(ctx, name); code != "" {
+		r.reply(t.refusal(0, code, ""))
+		return
+	}
+
+	r.locked(func() {
+		if c := r.channels[name]; c != nil { // If it has just expired, an error would end the SDK's retry.
+			c.token = t
+		}
+	})
+	r.conn.Expire(name, t.grant().Expires)
+	r.updateInfo(name, t.grant().Info)
+
+	expires, ttl := t.ttl()
+	r.reply(&protocol.Reply{SubRefresh: &protocol.SubRefreshResult{Expires: expires, Ttl: ttl}})
 }

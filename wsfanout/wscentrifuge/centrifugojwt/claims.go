@@ -34,10 +34,11 @@ type payload struct {
 
 // claims chooses between the two forms of the channels and of the info.
 func (p *payload) claims() Claims {
-	channels, info := slices.Values(p.Channels), p.Info
+	channels := slices.Values(p.Channels)
 	if len(p.Subs) > 0 {
 		channels = maps.Keys(p.Subs)
 	}
+	info := p.Info
 	if len(p.BinaryInfo) > 0 {
 		info = p.BinaryInfo
 	}

@@ -65,7 +65,9 @@ func (v *Verifier) Configure(cfg *wsfanout.Config) error {
 	}
 
 	v.log.fallBackTo(cfg.Logger)
-	cfg.AuthenticateFrame, cfg.Refresh = v.authenticate, v.refresh
+	cfg.AuthenticateFrame = v.authenticate
+	cfg.Refresh = v.refresh
+
 	next := cfg.OnConnect
 	cfg.OnConnect = func(ctx context.Context, conn *wsfanout.Conn) error {
 		err := conn.Subscribe(ctx, claimsOf(conn.Identity()).Channels...)

@@ -207,23 +207,23 @@ func (c *Client) run(ctx context.Context) {
 			cmp.Or(c.cfg.HTTPClient, http.DefaultClient).CloseIdleConnections()
 		}
 
-		status, refused := errors.AsType[*statusError](err)
-
 		// Every connection tries a WebSocket first. If that is blocked, an event stream to the same
 		// URL follows at once.
+		status, refused := errors.AsType[*statusError](err)
 		fallback = refused && !fallback && c.cfg.Transport == Auto && status.blocksWebSockets()
 		if fallback {
 			continue
 		}
 
-		// Try the next URL. A hub's request for a delay replaces the backoff, and a session that
-		// has ended without a fault is followed by an immediate attempt.
+		// Try the next URL. A delay that the hub has requested replaces the backoff.
 		at++
 		delay := s.retry
 		unavailable := refused && status.code == http.StatusServiceUnavailable
 		if unavailable && status.retryAfter > 0 && len(c.cfg.URLs) == 1 {
 			delay = status.retryAfter + mathrand.N(status.retryAfter)
 		}
+
+		// Otherwise back off, unless the session has lasted a second and ended without a fault.
 		if lasted > stableTime {
 			fails = 0
 		}

@@ -180,6 +180,7 @@ func (l *eventStream) read(context.Context) (packet, error) {
 		if int64(len(event)-1) > l.cfg.MaxFrame {
 			return packet{}, errors.New("a frame is larger than Config.MaxFrame")
 		}
+
 		// An empty line ends an event.
 		if len(line) > 0 || event == nil {
 			continue

@@ -98,7 +98,8 @@ func (c *Client) connect(ctx context.Context, s *session) (err error) {
 		p, err := s.link.read(ctx)
 		s.watchdog.endRead()
 		switch code := websocket.CloseStatus(err); {
-		// The hub has rejected the credentials (4001), the application has revoked or closed the connection (4003), or the client has a newer one (4009).
+		// The hub has rejected the credentials (4001), the application has revoked or closed the
+		// connection (4003), or the client has a newer one (4009).
 		case code == 4001 || code == 4003 || code == 4009:
 			return fmt.Errorf("%w: %w", ErrRefused, err)
 		case err != nil:
@@ -193,12 +194,15 @@ func (c *Client) refreshLoop(ctx context.Context, s *session) {
 				due = time.After(left * 3 / 4)
 			}
 			expiry = time.Now().Add(left)
+
 		case <-due:
 			due = nil // a success arrives on s.expires
 			// The hub responds after the expiry if the refresh has to wait for a request.
 			untilExpiry, cancel := context.WithDeadline(ctx, expiry)
 			err := c.refresh(ctx, untilExpiry)
 			cancel()
+
+			// Try again unless the hub has refused the credentials for good.
 			if e, ok := errors.AsType[*Error](err); err != nil && (!ok || e.Code == frame.Failed) {
 				due = time.After(max(time.Second, time.Until(expiry)/2))
 			}

@@ -87,7 +87,9 @@ func (b *Broker) AppendBatch(ctx context.Context, store, topic string, ids []str
 		if err == nil {
 			return n, ack.Sequence, nil
 		}
-		// A smaller batch may succeed after the first group of errors. After the second, the hub appends the messages singly.
+
+		// A smaller batch may succeed after the first group of errors. After the second, the hub
+		// appends the messages singly.
 		switch codeOf(err) {
 		case codeBatchDuplicate, codeDuplicatePending, codeBatchTooLarge, codeBatchIncomplete:
 		case codeBatchDisabled, codeBatchHeader, codeBatchesInFlight:
@@ -143,7 +145,8 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 
 	var m *nats.Msg
 	for i, id := range ids {
-		// Each message is sent in the next iteration, so that the last remains to be sent as the request.
+		// Each message is sent in the next iteration, so that the last remains to be sent as the
+		// request.
 		if m != nil {
 			if err := b.cfg.Conn.PublishMsg(m); err != nil {
 				return nil, err

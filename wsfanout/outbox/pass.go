@@ -39,7 +39,8 @@ func newPass(o *Outbox, topics []string) *relayPass {
 
 // run relays batches until no row is pending.
 func (p *relayPass) run(ctx context.Context) error {
-	// The first pass of a process tries the rows that were too large for other hubs, since this hub may have a higher limit.
+	// The first pass of a process tries the rows that were too large for other hubs, since this hub
+	// may have a higher limit.
 	if !p.o.retried.Swap(true) {
 		limited, cancel := context.WithTimeout(ctx, p.o.timeouts.step)
 		p.o.retried.Store(p.o.table.retryTooLarge(limited) == nil)
@@ -149,6 +150,7 @@ func (p *relayPass) page(ctx context.Context, listed []row, size int) (cutOff bo
 		case <-ctx.Done():
 			return false, ctx.Err()
 		}
+
 		// Another pass may have relayed the rows during the wait.
 		listed = slices.DeleteFunc(listed, p.o.handled)
 		if len(listed) == 0 {

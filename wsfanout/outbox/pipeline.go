@@ -18,7 +18,9 @@ const maxInFlight = 8 * minRate
 func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
 	var ready []row
 	size := 0
-	// A hub without sequence numbers cannot tell that it has missed a publish, so a failover could reorder rows that are in flight together.
+
+	// A hub that reads no sequence numbers cannot tell that it has missed a publish. Beside such a
+	// hub, a failover could reorder the rows that are in flight together.
 	singly := len(rows) > 1 && !archive.KeepsOrder(p.o.cfg.Hub)
 
 	for _, r := range rows {

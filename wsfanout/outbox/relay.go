@@ -121,8 +121,8 @@ func (o *Outbox) poll(ctx context.Context) {
 	}
 }
 
-// awaitPoll waits for the next poll. If shared is set, it leaves polls to an older member, until measure
-// finds that a row is late.
+// awaitPoll waits for the next poll. If shared is set, it leaves polls to an older member, until
+// measure finds that a row is late.
 func (o *Outbox) awaitPoll(ctx context.Context, shared bool) {
 	for began := time.Now(); time.Since(began) < rescanInterval; {
 		select {

@@ -64,8 +64,8 @@ func (s *scheduler) next(ctx context.Context, t table, except []string) (listing
 // hasManyTopics reports whether the pass serves all topics, or too many for a query each.
 func (s *scheduler) hasManyTopics() bool { return len(s.topics) == 0 || len(s.topics) > fewTopics }
 
-// topicsFrom returns up to maxBatchTopics topics in order from a name on: those of the pass or, if it
-// serves all topics, those that have pending rows.
+// topicsFrom returns up to maxBatchTopics topics in order from a name on: those of the pass or, if
+// it serves all topics, those that have pending rows.
 func (s *scheduler) topicsFrom(ctx context.Context, t table, from string) ([]string, error) {
 	if len(s.topics) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout)

@@ -59,7 +59,8 @@ func (s *sharedReads) do(ctx context.Context, key gapKey, read func() (missedRow
 		case <-ctx.Done():
 			return missedRows{}, ctx.Err()
 		}
-		// Share the result if it began after this call or the end of the log is known; see sharedReads.
+		// Share the result if it began after this call or the end of the log is known; see
+		// sharedReads.
 		if r.err != errAbandoned && (r.number > arrival || !key.end.IsZero()) {
 			return r.missed, r.err
 		}

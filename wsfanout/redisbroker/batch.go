@@ -45,8 +45,8 @@ type queueKey struct {
 	op     *operation
 }
 
-// A batchQueue holds the requests that wait for the next batch, and has one batch in flight. It exists,
-// with its goroutine, until it has been idle for a while.
+// A batchQueue holds the requests that wait for the next batch, and has one batch in flight. It
+// exists, with its goroutine, until it has been idle for a while.
 type batchQueue struct {
 	requests []*request
 	weight   int

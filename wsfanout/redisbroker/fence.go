@@ -29,11 +29,13 @@ var infoFields = regexp.MustCompile(`\n(master_replid2?|run_id|total_net_repl_in
 func (b *batcher) transact(ctx context.Context, key queueKey, batch []*request, perCall int) []redis.Cmder {
 	calls := make([]redis.Cmder, len(batch)/perCall)
 	slots := make(chan struct{}, max(1, key.master.Options().PoolSize/4)) // The pool is shared.
+
 	var wg sync.WaitGroup
 	for i := range calls {
 		call := redis.NewCmd(ctx)
 		group := batch[i*perCall:][:perCall]
 		calls[i] = call
+
 		slots <- struct{}{}
 		wg.Go(func() {
 			var err error = redis.Nil // An aborted transaction is repeated, since fences expire.

@@ -12,8 +12,8 @@ import (
 const (
 	// trimInterval is the least time between two rounds of trimIfFull.
 	trimInterval = 2 * time.Second
-	// trimPauseFactor times the duration of a round is added to that, because many hubs with many topics
-	// would otherwise keep the server busy.
+	// trimPauseFactor times the duration of a round is added to that, because many hubs with many
+	// topics would otherwise keep the server busy.
 	trimPauseFactor = 4
 )
 

@@ -130,7 +130,7 @@ func (c *channel) isResponse(ev *event) bool {
 var replacesExpiredToken = map[string]bool{"js": true, "swift": true, "java": true, "go": true, "python": true}
 
 // deniedLocked ends a channel that the hub has refused or ended. A client that has the result gets
-// an unsubscribe push, and one that still waits for it gets an error.
+// an unsubscribe push, and one whose command still waits for it gets an error.
 func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	delete(s.channels, c.name)
 	c.settle()
@@ -152,7 +152,8 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	return nil
 }
 
-// deniedForExpiry reports whether the cause of a denied frame is that the channel's token has expired.
+// deniedForExpiry reports whether the cause of a denied frame is that the channel's token has
+// expired.
 func (c *channel) deniedForExpiry(ev *event) bool {
 	return ev.Code == gateway.Expired || (ev.Code == frame.Forbidden && c.token.grant().expired())
 }

@@ -50,7 +50,8 @@ func (r request) connect() {
 		return
 	}
 
-	// Recover the subscriptions for which the command has a position. Their results are part of the reply.
+	// Recover the subscriptions for which the command has a position. Their results are part of the
+	// reply.
 	var recovering []*channel
 	var requests []frame.Client
 	r.locked(func() {
@@ -70,7 +71,8 @@ func (r request) connect() {
 		}
 	}
 
-	// Send the reply with the withheld results. A channel that has missed something meanwhile then subscribes again from its position.
+	// Send the reply with the withheld results. A channel that has missed something meanwhile then
+	// subscribes again from its position.
 	requests = nil
 	refreshes := connect.Token != "" && r.conn.Refreshes()
 	r.conn.Send(r.ctx, action(func() *sock.Frame {

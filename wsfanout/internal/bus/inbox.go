@@ -152,6 +152,7 @@ func (in *inbox) receive(e relay.Entry) {
 		wake.Send(p.acked)
 	}
 	in.mu.Unlock()
+
 	// The sender's messages may rely on its list, so they wait until this hub has that too. They
 	// are not acknowledged until then, so the sender repeats them.
 	behind := k.Version > in.members.applied.Load()
@@ -239,6 +240,7 @@ func (in *inbox) ping(ids []string) (failed []string) {
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	// The packet that this hub sends to itself shows in the next round whether the broker delivers.
 	before := in.silent
 	in.silent = map[string]int{in.ID: 1}

@@ -212,8 +212,8 @@ func (j *journal) receive(e relay.Entry) {
 	case e.Number == 0: // It was only sent, and is not a part of the journal.
 	case complete && after == 0: // Only a read can tell whether an earlier log was discarded.
 		wake.Send(j.stale)
-		// The entry follows the last one that was handled, or has been handled already.
 	case complete && (j.last.CompareAndSwap(after, e.Number) || e.Number <= j.last.Load()):
+		// The entry follows the last one that was handled, or has been handled already.
 	default:
 		j.doubt()
 	}
@@ -267,8 +267,8 @@ func (j *journal) verify(ctx context.Context) error {
 
 	var lineage hint.Lineage
 	l, err := j.Broker.Read(hint.WithLineage(ctx, &lineage), journalTopic, last)
-	// With another store the journal has begun again, and only a roll call can rule out a loss.
 	if err == nil && l.ID != j.store {
+		// The journal has begun again in another store, and only a roll call can rule out a loss.
 		j.doubt()
 		next := l.ID
 		complete := lineage.Previous == j.store && j.rollCall.run(ctx, next)
@@ -279,7 +279,6 @@ func (j *journal) verify(ctx context.Context) error {
 		j.lost = j.lost || !complete || l.ID != next
 		last = 0
 	}
-
 	if err != nil {
 		return err
 	}

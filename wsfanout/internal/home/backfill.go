@@ -131,6 +131,7 @@ func (p *partition) inActivePair() bool {
 func (p *partition) backfill() {
 	n := p.node
 	c := p.copy
+
 	// Wait for the batch in flight or for the backoff, unless the batch's source has left the view.
 	if f := p.fetch; f != nil && f.retryAt > n.now {
 		if !f.inFlight || n.isMember(f.from) {
@@ -211,6 +212,7 @@ func (p *partition) fetchFrom(i int) {
 	if state.batch == 0 {
 		state.batch = firstBatch
 	}
+
 	// Fill the batch with further topics, from where the previous batch stopped.
 	for k := 0; k < len(c.topics.all) && len(f.awaited) < state.batch; k++ {
 		state.next %= len(c.topics.all)
@@ -302,6 +304,7 @@ func (p *partition) onBackfill(from string, m *wire.Backfill) {
 		p.finishBackfill()
 		return
 	}
+
 	// Without progress, the source is waiting for the records too. Try the next one, and back off
 	// after the last.
 	if !f.progress {

@@ -176,7 +176,8 @@ func (c *copyLog) topicAfter(topic string, prev Position, now time.Duration) *to
 }
 
 // forget releases a topic that the caller removes from the table. It raises the floor to the
-// topic's end, so that none of its offsets is used again.
+// topic's end, so that none of its offsets is used again. The floor also keeps the newest epoch
+// that had a record at its offset, which matchesStart needs.
 func (c *copyLog) forget(l *topicLog) {
 	if p := l.lastPos(); p.Offset > c.floor || (p.Offset == c.floor && c.epochIndex(p.Epoch) > c.epochIndex(c.floorEpoch)) {
 		c.floor = p.Offset

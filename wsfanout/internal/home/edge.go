@@ -18,7 +18,7 @@ type edge struct {
 	state   edgeState
 	term    Term     // the term of the latest SUB
 	request uint64   // the number of the latest SUB
-	current Term     // the epoch that the leader writes, or zero (R32)
+	current Term     // the epoch that the leader writes, for spans (R32); may be zero
 	primary ClientID // the client whose cursor that SUB carried, or 0
 
 	started bool      // cur and log are set
@@ -132,7 +132,7 @@ func (n *Node) detach(id ClientID, topic string) {
 }
 
 // subscribe sends SUB to the leader with the edge's own cursor or, if it has none yet, with that of
-// the first waiting client (R16, R17).
+// the first waiting client. The leader resumes the subscription from that cursor (R16, R17).
 func (e *edge) subscribe() {
 	p := e.partition
 	if p.active.Term.IsZero() {
@@ -189,6 +189,7 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 		e.cur = Cursor{}
 		e.restart(m.Start)
 		if c := e.clients[e.primary]; c != nil {
+			// The edge takes over the epochs that the client has seen, which gapStart may need.
 			e.cur.Seen = slices.Clone(c.cursor.Seen)
 		}
 	case m.Answer != wire.Resumed || e.log.count == 0:
@@ -363,7 +364,10 @@ func (e *edge) extend(start Position, records []*Record) {
 func (e *edge) answerClient(id ClientID, c *client, a *Answer) {
 	a.Client = id
 	a.Topic = e.topic
-	if e.partition.node.format >= wire.V4 { // The client may reconnect to any member (R32).
+
+	// The hub makes a span of Current. The client may reconnect to any member, so all must be able
+	// to read one (R32).
+	if e.partition.node.format >= wire.V4 {
 		a.Current = e.current
 	}
 	if a.Kind == wire.GapAnswer {
@@ -393,6 +397,7 @@ func (p *partition) onLive(m *wire.Live) {
 
 	r := m.Record
 	if r.Kind == wire.Ephemeral {
+		// The message may be borrowed, and no ring stores a copy of this record.
 		e.deliver(Record{Kind: wire.Ephemeral, ID: strings.Clone(r.ID), Data: bytes.Clone(r.Data)})
 		return
 	}

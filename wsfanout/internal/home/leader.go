@@ -348,7 +348,8 @@ func (p *partition) onReturn(from string, m *wire.Return) {
 		tips = tips[:ownStart]
 	}
 	if p.copy.descendsFrom(m.Delegated) {
-		// This log has every record that the replica of that term accepted, so an unsure end that is missing here was never acknowledged (R31).
+		// This log has every record that the replica of that term accepted, so an unsure end that
+		// is missing here was never acknowledged (R31).
 		tips = slices.Concat(tips[:ownStart-m.Unsure], tips[ownStart:])
 	}
 

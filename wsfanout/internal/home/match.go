@@ -72,6 +72,8 @@ func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64) 
 // matchesStart reports whether a client may have been given epoch e with the position before a
 // topic's first record, which is in epoch startEpoch. For that, e must lead to startEpoch by
 // verified transitions and must not precede the epoch of the forgotten record at the same offset.
+// Otherwise a client of a lost branch would be resumed if it happened to be at the offset at which
+// a forgotten topic begins again.
 func (c *copyLog) matchesStart(l *topicLog, e, startEpoch Term) bool {
 	if !c.verifiedPath(e, startEpoch) {
 		return false

@@ -82,7 +82,7 @@ func (p *partition) noteAppend(l *topicLog, r *Record, u *usage) {
 
 	if int(l.bytes) > size {
 		p.oversized = true
-		// A ring far beyond any limit is trimmed at once. Its size must fit into the 32 bits of l.bytes.
+		// A ring far beyond the largest limit is trimmed at once, since l.bytes has only 32 bits.
 		if l.bytes > MaxRingBytes+MaxRingBytes/2 {
 			p.trimRing(l, u)
 		}
@@ -232,6 +232,7 @@ func (n *Node) evict() {
 
 	visits := 0
 	more := func() bool { return u.total() > n.cfg.NodeBytes || (u.total() > target && visits < maxVisits) }
+
 	// change runs fn, and accounts for the topics that it visits and the memory that it frees.
 	change := func(p *partition, fn func()) {
 		visits += len(p.edges)
@@ -265,7 +266,8 @@ func (n *Node) evict() {
 				continue
 			}
 
-			// A round is complete. The horizon moves a quarter of the way from the oldest state to now.
+			// A round is complete. The horizon moves a quarter of the way from the oldest state to
+			// now.
 			if s.oldest == never {
 				s.pausedUntil = n.now + n.cfg.Retry
 			} else {

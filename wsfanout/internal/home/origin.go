@@ -53,7 +53,8 @@ func (n *Node) publish(pub Publish) (Handle, error) {
 	h := Handle(p.lastSeq*uint64(len(n.partitions)) + uint64(p.id))
 
 	if pub.Ephemeral {
-		// An ephemeral message is dropped rather than queued for a leader that is unreachable or slow.
+		// An ephemeral message is dropped rather than queued for a leader that is unreachable or
+		// slow.
 		if n.isMember(p.active.Term.Node) && !n.slowPeers[p.active.Term.Node] {
 			m := s.pool.Pubs.New()
 			*m = wire.Pub{Header: p.header(), Topic: pub.Topic, ID: pub.ID, Data: pub.Data, Ephemeral: true}

@@ -152,7 +152,8 @@ func (p *partition) collectPromises() {
 func (n *Node) foreignMembers(prop *proposal) []string {
 	var all []string
 	for id, resp := range prop.responses {
-		// Each response caches its result until the view changes, because this runs after every response.
+		// Each response caches its result until the view changes, because this runs after every
+		// response.
 		if resp.viewVersion != n.viewVersion {
 			resp.viewVersion = n.viewVersion
 			resp.foreign = nil
@@ -162,6 +163,7 @@ func (n *Node) foreignMembers(prop *proposal) []string {
 				}
 			}
 		}
+
 		if len(resp.foreign) > 0 && n.isMember(id) {
 			all = append(all, resp.foreign...)
 		}
@@ -266,7 +268,8 @@ func (p *partition) onNack(m *wire.Nack) {
 	p.maybePropose()
 }
 
-// onOffer handles another node's request that this one take over from a term (R1).
+// onOffer handles another node's request that this one take over from a term, because that node
+// sees this one as first (R1).
 func (p *partition) onOffer(m *wire.Offer) {
 	p.recordTerm(m.Highest)
 	if m.Highest.Term.Compare(p.offered) > 0 {
@@ -283,7 +286,9 @@ func (p *partition) onOffer(m *wire.Offer) {
 // lists the new members.
 func (p *partition) viewChanged(added []string) {
 	n := p.node
-	// An unfinished proposal may wait for the processes in this node's view, so its proposer needs the new one (R4).
+
+	// An unfinished proposal may wait for the processes in this node's view, so its proposer needs
+	// the new one (R4).
 	if p.promised.Term.Compare(p.active.Term) > 0 && p.promised.Term.Node != n.cfg.ID {
 		p.send(p.promised.Term.Node, &wire.ViewUpdate{Header: p.header(), Term: p.promised.Term, View: n.viewFor(p.promised.Term.Node)})
 	}

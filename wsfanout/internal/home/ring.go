@@ -357,7 +357,8 @@ func (l *topicLog) prepend(base Position, records []*Record, now time.Duration, 
 
 	oldest := l.oldest()
 	for _, r := range records {
-		// Trimming goes by the arrival of the first record, so these must not seem newer than the ring's.
+		// Trimming goes by the arrival of the first record, so these must not seem newer than the
+		// ring's.
 		older.append(r, min(now-r.Age, oldest), new(usage))
 	}
 	if l.count == 0 && older.count > 0 {

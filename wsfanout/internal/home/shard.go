@@ -123,8 +123,8 @@ func (s *Shard) send(to string, bulk bool, m Message) {
 	f.Messages = append(f.Messages, m)
 }
 
-// mayMerge reports whether one REPACK can stand for a and b. Its Acked applies to all records that it
-// covers, so the two must agree on that.
+// mayMerge reports whether one REPACK can stand for a and b. Its Acked applies to all records that
+// it covers, so the two must agree on that.
 func mayMerge(a, b *wire.RepAck) bool {
 	return b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term && b.Acked == a.Acked
 }

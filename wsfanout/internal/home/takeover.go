@@ -10,8 +10,8 @@ import (
 // This file is the second half of a takeover. It begins when a proposal is complete:
 //
 //	proposer              replica            former holder of a copy
-//	  | --- INSTALL ------> |                  |    R5, R6
-//	  | <-- INSTALLED ----- |                  |    R7
+//	  | --- INSTALL ------> |                  |    R5, R6: the copy, with the chosen epoch
+//	  | <-- INSTALLED ----- |                  |    R7: everything is committed
 //	  | --- ACTIVE ------> all members ------> |
 //	  | <-- RETURN --------------------------- |    R8: the ends of its topics
 //	  | --- RETURNOK ------------------------> |    it drops its copy
@@ -73,6 +73,7 @@ func (p *partition) install() {
 		return
 	}
 
+	// The replica's promise shows which records it has, and INSTALL leaves those out.
 	var known map[string]Position
 	if resp := p.proposal.responses[p.replica]; resp != nil {
 		known = lastPositions(resp.copy)
@@ -117,7 +118,7 @@ func (p *partition) onInstall(from string, m *wire.Install) {
 	c.length = 0
 	c.token = false
 	p.replaceCopy(c)
-	c.commitAll()
+	c.commitAll() // As in onRep, what the replica has accepted counts as committed.
 
 	p.send(from, &wire.Installed{Header: p.header(), Term: m.Term, Complete: !c.incomplete()})
 }
@@ -147,7 +148,7 @@ func (p *partition) activate() {
 	p.leader = newLeaderState()
 	p.orphans = nil
 	p.pendingReturn = nil
-	p.copy.commitAll()
+	p.copy.commitAll() // The replica, if there is one, has installed all of it.
 	p.releaseInstall()
 	p.shard.stats.Terms++
 

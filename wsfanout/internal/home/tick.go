@@ -65,8 +65,7 @@ func (n *Node) tick() {
 func (n *Node) Announce(now time.Duration) {
 	n.nextAnnounce = 0
 	n.Tick(now)
-	// Tick takes over again only if the caller is late.
-	n.nextAnnounce += n.cfg.Retry
+	n.nextAnnounce += n.cfg.Retry // Tick announces by itself only if the caller is late.
 }
 
 // announce repeats ACTIVE to all members if this node leads, and sends the leader a digest of this

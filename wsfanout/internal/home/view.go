@@ -129,9 +129,9 @@ func (n *Node) noteContact(id, by string) {
 
 	_, ok := n.contacts[id]
 	switch {
-	case !ok && slices.Contains(n.alive, id):
+	case !ok && slices.Contains(n.alive, id): // It is a member already.
 		return
-	case by == "":
+	case by == "": // It no longer depends on a proposer that has named it.
 		delete(n.introducedBy, id)
 	case !ok:
 		n.introducedBy[id] = by
@@ -179,6 +179,8 @@ func (n *Node) expireContacts() {
 			continue
 		}
 
+		// A contact lasts for as long as the membership knows the process as running, and at most
+		// contactTTL after that. After a pause, it lasts until pausedUntil.
 		switch n.fateOf(id) {
 		case Alive, Suspect, Draining, Joining:
 			n.contacts[id] = n.now + contactTTL

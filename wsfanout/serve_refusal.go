@@ -99,7 +99,7 @@ func (l *refusalLimiter) allow(cause string, now time.Duration) (suppressed int,
 		return 0, false
 	}
 	suppressed = l.suppressed[cause]
-	l.next[cause] = now+refusalInterval
+	l.next[cause] = now + refusalInterval
 	l.suppressed[cause] = 0
 	return suppressed, true
 }

@@ -257,8 +257,8 @@ func (c *conn) position() *rows {
 	s := c.s
 	r := &rows{}
 	s.set(func() {
-		at := int64(base+record*s.applied())
-		end := int64(base+record*len(s.c.log))
+		at := int64(base + record*s.applied())
+		end := int64(base + record*len(s.c.log))
 
 		r.columns = []string{"server", "read_only", "timeline", "inserted", "flushed"}
 		if s.standby {

@@ -12,7 +12,8 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// claimBatch is the maximum number of jobs in one claim.
+// claimBatch is the maximum number of jobs that one visit to a queue claims, for all of its tenants
+// together. It does not apply to the claims of bypassBacklog.
 const claimBatch = 500
 
 // claimer takes ready jobs from the database while this process has free workers and holds its

@@ -26,7 +26,7 @@ package jobs
 //
 // # A round
 //
-// A round takes these steps in order. Steps 2 and 4 can end it.
+// A round takes these steps in order. Steps 2, 4 and 6 can end it early, and so can any error.
 //
 //  1. Lost claims. A claim can commit although its response is lost, and its jobs then have no
 //     worker. After a failed claim, and otherwise once per lease, the claimer returns the jobs to
@@ -39,10 +39,12 @@ package jobs
 //  5. Bypass. If the default queue is behind, the claimer searches for calls and claims them first.
 //     If a call may be waiting for a worker or a limit of that queue, step 6 skips the queue, so
 //     that the call gets the next start.
-//  6. The pass. Each open queue gets claims for its free workers, up to claimBatch, in equal shares
-//     of its tenants. A round that runs out of time leaves the other queues to the next one.
+//  6. The pass. Each open queue gets claims for its free workers, in equal shares of its tenants.
+//     visitQueue limits them to claimBatch jobs in all, and judges from their result whether jobs
+//     are left. A round that runs out of time leaves the other queues to the next one.
 //  7. The next round. The claimer records whether there is a backlog. It waits for the shortest
-//     time that a policy needs, and for at most Config.Poll.
+//     time that a policy needs, and for at most Config.Poll. It leaves out those polls while the
+//     promoter finds the Runner idle (promote_idle.go).
 //
 // Two further policies only make step 6 cheaper. A tenant scan remembers which tenants cannot run,
 // and floors skip the dead index entries that an old snapshot keeps. Both can hide a ready job, so
@@ -62,14 +64,15 @@ package jobs
 //     of them only saves claims that would find nothing.
 //  5. A backlog is assumed from before a round's ordinary claims until they show that there is
 //     none, so that a worker which becomes free meanwhile wakes the loop. With Config.ClaimInterval
-//     it is not, and a round that finds a backlog is followed by another at once instead.
+//     it is assumed only if the last round has found one. A round that finds a backlog without
+//     having assumed it is followed by another at once instead.
 //  6. No policy takes all starts. Other jobs get a round between two suspects. Where calls compete
 //     with other jobs for a limit or for the workers, the two alternate.
 //
 // # Files
 //
 //	claim_claimer.go     the state, a single claim, throttled queues and lost claims
-//	claim_round.go       the loop, and the steps of a round
+//	claim_round.go       the loop, the order of the steps, and steps 2, 6 and 7
 //	claim_handoff.go     step 3
 //	claim_isolation.go   step 4
 //	claim_bypass.go      step 5

@@ -56,8 +56,8 @@ package jobs
 //     as jobs end.
 //  2. Each job that is added submits exactly one result, and pacer.workers counts it until then. A
 //     held job whose context ends is dropped without running.
-//  3. The held jobs of a tenant start by priority, and then in the order of their claims. A
-//     priority never passes a job of another tenant.
+//  3. The held jobs of a tenant start by priority, and then in the order of their claims. They
+//     only trade places with each other, so a priority delays no job of another tenant.
 //  4. pacer.mu guards all paced kinds, and is taken before attemptSet.mu. It is not held during a
 //     measurement.
 //

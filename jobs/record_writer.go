@@ -40,6 +40,8 @@ func (r *recorder) writePlain(ctx context.Context, group []result) ([]string, er
 // writeOthers is the resultWriter for any result. One query confirms those that CompleteTx has
 // committed, and the rest share a transaction.
 func (r *recorder) writeOthers(ctx context.Context, group []result) ([]string, error) {
+	// A result with progress needs the transaction even after CompleteTx, because writeOne has to
+	// store that progress.
 	var completing []int64
 	for _, res := range group {
 		if res.e.completing.Load() && res.e.latestProgress() == nil {
@@ -59,6 +61,8 @@ func (r *recorder) writeOthers(ctx context.Context, group []result) ([]string, e
 		}
 		open = append(open, res)
 		ids = append(ids, res.e.id)
+
+		// WithFree skips a job in ending if its unique key is locked. Left out, the job waits.
 		if res.endsJob() && !res.waitForKey {
 			ending = append(ending, res.e.id)
 		}
@@ -67,6 +71,7 @@ func (r *recorder) writeOthers(ctx context.Context, group []result) ([]string, e
 	var locked []int64
 	var written map[*execution]string
 	if len(open) > 0 {
+		// Two attempts may belong to one job. The group is sorted by ID, so they are adjacent.
 		locked, err = r.store.WithFree(ctx, slices.Compact(ids), ending, func(tx *store.Store, free []int64) (err error) {
 			open = slices.DeleteFunc(open, func(res result) bool { return !slices.Contains(free, res.e.id) })
 			written, err = r.writeInTx(ctx, tx, open)

@@ -97,7 +97,7 @@ func (s Control) selectAmong(ctx context.Context, sel *selection, ids []int64, f
 // job and it cannot deadlock with a worker.
 func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, ids []int64) (int, error)) (total int, err error) {
 	keys := KeyWaiter{Pause: 8 * lockedPoll}
-	var callback int64
+	var callback int64 // a batch's callback that the last pass has left locked, or 0
 	for left := sel.ids; len(left) > 0; {
 		batches := slices.Collect(slices.Chunk(without(left, []int64{callback}), bulkBatch))
 		if callback != 0 {
@@ -148,7 +148,10 @@ func (sel selection) matching(ctx context.Context, s *Store, ids []int64, and, l
 }
 
 // changeFree is change for the free jobs among ids, in one transaction. It returns the jobs that
-// are left because they are locked. If ids has only the job callback, it waits for that job's lock.
+// are left because they are locked, and overwrites ids.
+//
+// callback is 0 or the ID of a batch's callback, which change passes in a call of its own. That
+// call waits for the job's lock instead of skipping it.
 func (s Control) changeFree(
 	ctx context.Context, sel selection, ids []int64, callback int64, fn func(tx *Store, ids []int64) (int, error),
 ) (total int, skipped []int64, err error) {

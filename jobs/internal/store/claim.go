@@ -216,6 +216,8 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 		return s.claimUpdate(c, `id IN (SELECT id`+s.pick(c, number(c.Limit))+`)`) + ` RETURNING ` + s.claimedColumns(), nil
 	}
 
+	// The rest is for PostgreSQL. Each form below selects and locks the ctids of the jobs, and the
+	// same UPDATE then claims those rows.
 	array := func(of, text string) string { // the subquery hides its length from the planner
 		if s.libpq {
 			text = s.quote(text)
@@ -225,6 +227,7 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 		return `CAST((SELECT CAST(CAST(` + text + ` AS text) AS ` + of + `[])) AS ` + of + `[])`
 	}
 
+	// Several tenants take one scan each, with its own limit.
 	if len(c.Others) > 0 {
 		var subqueues textArray
 		var limits []int64
@@ -241,6 +244,8 @@ func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 	limit, args = s.variable(number(c.Limit), nil)
 	limit = `(SELECT CAST(CAST(` + limit + ` AS text) AS int))` // see Store.limit
 
+	// One tenant usually takes one scan. With floors it takes one for each range of priorities, and
+	// if mergesKinds says so, the kinds are scanned separately.
 	pick := `SELECT ctid` + s.pick(c, limit)
 	if len(c.Floors) > 0 {
 		var arrays []string

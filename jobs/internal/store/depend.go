@@ -15,7 +15,6 @@ import (
 //     lock on the waiting job's row, except by 0.1.0 (f99779b); see releaseDependents.
 //   - An edge, in nines_job_edges, lasts as long as the job. It lets Retry check the dependency
 //     again, and takes over the dependency's outcome when that job is deleted.
-//     again, and takes over the dependency's outcome when that job is deleted.
 
 const fromUnlinked = ` FROM nines_jobs WHERE {blocked_by}={for_links} ORDER BY {waits_us}`
 

@@ -52,6 +52,7 @@ func Disposition(filename string, inline bool) string {
 	if filename == "" {
 		return kind
 	}
+
 	if isPrintable(filename) && !strings.Contains(filename, "  ") { // Servers may collapse spaces.
 		return mime.FormatMediaType(kind, map[string]string{"filename": filename})
 	}
@@ -65,12 +66,14 @@ func (o Object) exactCopy() *PutOptions {
 	return opts
 }
 
+// headers returns the HTTP headers of o as an array, which can be compared.
 func (o *PutOptions) headers() [5]string {
 	return [...]string{
 		o.CacheControl, o.ContentDisposition, o.ContentEncoding, o.ContentLanguage, o.Expires,
 	}
 }
 
+// sameAttributes reports whether two objects have the same type, metadata and headers.
 func sameAttributes(a, b Object) bool {
 	return a.ContentType == b.ContentType && maps.Equal(a.Metadata, b.Metadata) &&
 		a.Attributes().headers() == b.Attributes().headers()

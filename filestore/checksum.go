@@ -46,6 +46,7 @@ func (c *checkedReader) Read(b []byte) (int, error) {
 	if err != io.EOF {
 		return n, err
 	}
+
 	const remedy = "restore the file, or store it again if it was changed on purpose"
 	if c.n != c.o.Size {
 		err = fmt.Errorf("%w: read %d bytes instead of %d", ErrCorrupt, c.n, c.o.Size)

@@ -23,6 +23,7 @@ type collisions struct {
 func (c *collisions) await(key string) (release func()) {
 	folded := foldKey(key)
 	done := make(chan struct{})
+
 	for {
 		other, busy := c.inFlight.LoadOrStore(folded, done)
 		if !busy {
@@ -35,6 +36,7 @@ func (c *collisions) await(key string) (release func()) {
 	}
 }
 
+// noteReplaced records that the copy of key has replaced an object of the target.
 func (c *collisions) noteReplaced(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,6 +52,7 @@ func (c *copyJob) checkCollisions(ctx context.Context) error {
 	if len(c.collisions.replaced) == 0 {
 		return nil
 	}
+
 	for listed, err := range c.list(ctx) {
 		if err != nil {
 			return omissions{}.merge(err) // The first listing has reported the omitted files.
@@ -58,6 +61,7 @@ func (c *copyJob) checkCollisions(ctx context.Context) error {
 		if last == "" || last == listed.Key {
 			continue
 		}
+
 		equal := false
 		exists := false
 		o, err := c.from.Stat(ctx, listed.Key)
@@ -67,6 +71,7 @@ func (c *copyJob) checkCollisions(ctx context.Context) error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
+
 		if err == nil && exists && !equal {
 			c.failed.Add(1)
 			c.fail(fmt.Errorf("%q: %w: the target treats it and %q as one file: rename one of them",

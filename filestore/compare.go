@@ -20,6 +20,7 @@ func (c *copyJob) compare(ctx context.Context, o Object) (equal, exists bool, er
 	if err != nil {
 		return false, false, err
 	}
+
 	equal, err = c.equal(ctx, o, target)
 	return equal, true, err
 }
@@ -29,37 +30,45 @@ func (c *copyJob) equal(ctx context.Context, o, target Object) (_ bool, err erro
 	if target.Size != o.Size || !sameAttributes(o, target) {
 		return false, nil
 	}
+
 	if !c.opts.Reread && c.journal.has(ctx, o, target) {
 		return true, nil
 	}
-	a, b := o.SHA256, target.SHA256
-	if a == nil || c.opts.Reread {
+
+	// A side is read only if it has no stored checksum, or with Reread. A damaged copy has no sum,
+	// so it differs and is replaced, whereas a damaged source is an error.
+	sourceSum, targetSum := o.SHA256, target.SHA256
+	if sourceSum == nil || c.opts.Reread {
 		if err := c.from.awaitNextVersion(ctx, o); err != nil {
 			return false, err
 		}
-		if a, o, err = sumOf(ctx, c.from, o.Key); err != nil {
+		if sourceSum, o, err = sumOf(ctx, c.from, o.Key); err != nil {
 			return false, err
 		}
 	}
-	if b == nil || c.opts.Reread {
-		if b, target, err = sumOf(ctx, c.to, o.Key); err != nil && !errors.Is(err, ErrCorrupt) {
+	if targetSum == nil || c.opts.Reread {
+		if targetSum, target, err = sumOf(ctx, c.to, o.Key); err != nil && !errors.Is(err, ErrCorrupt) {
 			return false, err
 		}
 	}
-	equal := bytes.Equal(a, b)
+
+	equal := bytes.Equal(sourceSum, targetSum)
 	if !c.opts.DryRun {
 		c.journal.note(ctx, o, target, equal)
 	}
 	return equal, nil
 }
 
-// awaitNextVersion waits until a write to a file that another program has just written would change
-// its Version, which depends on a time stamp of limited resolution.
+// awaitNextVersion waits until another write to a file would change its Version. The Version of a
+// file that another program wrote depends on a time stamp of limited resolution. If such a file
+// were read just after a write, a second write could keep the Version, and the journal would take
+// the new content for the one that was compared.
 func (s *Store) awaitNextVersion(ctx context.Context, o Object) error {
 	resolution := 20 * time.Millisecond
-	if o.Modified.Nanosecond() == 0 {
+	if o.Modified.Nanosecond() == 0 { // The file system may store only whole seconds.
 		resolution = 2 * time.Second
 	}
+
 	if age := time.Since(o.Modified); o.SHA256 == nil && age >= 0 && !s.isRemote() {
 		return backoff.Sleep(ctx, resolution-age)
 	}
@@ -74,9 +83,12 @@ func sumOf(ctx context.Context, s *Store, key string) ([]byte, Object, error) {
 		return nil, o, err
 	}
 	defer r.Close()
+
 	content := newCheckedReader(r, o)
 	buf := copyBuffers.Get().(*[256 << 10]byte)
 	defer copyBuffers.Put(buf)
+
+	// The struct hides the ReadFrom method of io.Discard, which would not use buf.
 	if _, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, content, buf[:]); err != nil {
 		return nil, o, err
 	}

@@ -91,11 +91,12 @@ func Copy(ctx context.Context, from, to *Store, opts *CopyOptions) (CopyProgress
 	if err := c.check(); err != nil {
 		return CopyProgress{}, fmt.Errorf("filestore: copy: %w", err)
 	}
+
 	c.journal.target = to.driver
 	return c.run(ctx)
 }
 
-// copyJob is the state of one call of Copy or Verify.
+// copyJob is the state of one call of Copy or Verify. The method work gives the order of the steps.
 type copyJob struct {
 	from, to *Store
 	opts     CopyOptions
@@ -108,10 +109,11 @@ type copyJob struct {
 	collisions collisions
 	journal    journal
 
-	mu   sync.Mutex
+	mu   sync.Mutex // guards errs
 	errs []error
 }
 
+// check validates the stores and the options, and fills in the default of Workers.
 func (c *copyJob) check() error {
 	var errs []error
 	if c.from == nil || (c.to == nil && !c.verify) {
@@ -119,12 +121,14 @@ func (c *copyJob) check() error {
 	} else if c.from == c.to {
 		errs = append(errs, errors.New("from and to are one store: use Store.Copy for keys of one"))
 	}
+
 	if c.opts.Workers == 0 {
 		c.opts.Workers = copyWorkers
 	}
 	if c.opts.Workers < 1 || c.opts.Workers > 64 {
 		errs = append(errs, fmt.Errorf("CopyOptions.Workers is %d: give 1 to 64, or 0 for %d", c.opts.Workers, copyWorkers))
 	}
+
 	if s := cmp.Or(c.from, c.to); s != nil {
 		errs = append(errs, s.checkPrefix(c.opts.Prefix))
 	}
@@ -137,24 +141,30 @@ func (c *copyJob) check() error {
 	return errors.Join(errs...)
 }
 
+// run calls work while it reports the progress, and returns the result of Copy or Verify.
 func (c *copyJob) run(ctx context.Context) (CopyProgress, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var background sync.WaitGroup
 	done := make(chan struct{})
 	background.Go(func() { c.countTotals(ctx) })
 	background.Go(func() { c.reportProgress(done) })
+
 	listErr := c.work(ctx)
 	if err := ctx.Err(); err != nil || listErr != nil {
 		cancel()                              // Stop countTotals.
 		c.errs = append(c.errs, err, listErr) // The workers have ended, and maxNamed does not apply.
 	}
+
 	close(done)
 	background.Wait()
+
 	p := c.progress()
 	if c.opts.Progress != nil {
 		c.opts.Progress(p)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := errors.Join(c.errs...); err != nil {
@@ -163,7 +173,9 @@ func (c *copyJob) run(ctx context.Context) (CopyProgress, error) {
 	return p, nil
 }
 
-// work handles all objects. Its error is one that belongs to no single object.
+// work handles all objects. Its error is one that belongs to no single object. The extras are the
+// objects that only the target has. They are found before anything is written, and deleted last
+// unless they are in the way (extra.go).
 func (c *copyJob) work(ctx context.Context) error {
 	var extras []string
 	var extrasErr error // This error prevents deletions, but not the copy.
@@ -174,14 +186,17 @@ func (c *copyJob) work(ctx context.Context) error {
 			extras = nil
 		}
 	}
-	// Copying could replace files of the source, or good copies with the files of a wrong source.
+	// If the stores overlap, copying could replace files of the source. If the source is the wrong
+	// store, it could replace good copies.
 	if errors.Is(extrasErr, errOverlap) || errors.Is(extrasErr, errWrongSource) {
 		return extrasErr
 	}
+
 	extras, err := c.deleteObstacles(ctx, extras)
 	if err != nil {
 		return err
 	}
+
 	objects := make(chan Object)
 	var workers sync.WaitGroup
 	for range c.opts.Workers {
@@ -191,23 +206,32 @@ func (c *copyJob) work(ctx context.Context) error {
 			}
 		})
 	}
+
 	err = c.feed(ctx, objects)
 	close(objects)
 	workers.Wait()
+
+	// Entries of the journal that this Copy has not used are dropped only if it has handled every
+	// object of the target.
 	if !c.verify && !c.opts.DryRun {
 		sawAll := err == nil && c.opts.Prefix == "" && c.opts.Keys == nil && c.failed.Load() == 0
 		c.journal.save(ctx, sawAll && (c.opts.Delete || c.extra.Load() == 0))
 	}
+
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
 	if err := errors.Join(extrasErr, c.checkCollisions(ctx)); err != nil {
 		return err
 	}
+
 	if err := c.deleteExtras(ctx, extras); err != nil {
 		return err
 	}
-	// Without Delete, a Copy that has changed nothing spends no request on the record.
+
+	// A target that has no extras left is a copy of this source, which a later Copy with Delete
+	// needs to know (origin.go). Without Delete, a Copy that has changed nothing spends no request
+	// on that record.
 	complete := c.extra.Load() == 0 || (c.opts.Delete && c.failed.Load() == 0)
 	if listsBoth && !c.opts.DryRun && complete && (c.opts.Delete || c.copied.Load() > 0) {
 		readOrigin(ctx, c.from, c.to, c.opts.Prefix).record(ctx, c.to, c.opts.Prefix)
@@ -243,6 +267,7 @@ func (c *copyJob) feed(ctx context.Context, work chan<- Object) error {
 		if err != nil {
 			return err
 		}
+
 		select {
 		case work <- o:
 		case <-ctx.Done():
@@ -257,6 +282,7 @@ func (c *copyJob) countTotals(ctx context.Context) {
 	if c.opts.Progress == nil {
 		return
 	}
+
 	for o, err := range c.list(ctx) {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok {
 			c.total.Add(int64(len(omitted.Files)))
@@ -265,16 +291,19 @@ func (c *copyJob) countTotals(ctx context.Context) {
 		if err != nil {
 			return // feed gets the same error and reports it.
 		}
+
 		c.total.Add(1)
 		c.totalBytes.Add(o.Size)
 	}
 	c.counted.Store(true)
 }
 
+// reportProgress calls CopyOptions.Progress at intervals until done is closed.
 func (c *copyJob) reportProgress(done <-chan struct{}) {
 	if c.opts.Progress == nil {
 		return
 	}
+
 	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for {
@@ -298,10 +327,13 @@ func (c *copyJob) progress() CopyProgress {
 		Failed:  c.failed.Load(),
 		Elapsed: time.Since(c.began),
 	}
+
+	// The workers can be ahead of countTotals, which lists separately.
 	p.TotalObjects, p.TotalBytes = max(c.total.Load(), p.Objects), max(c.totalBytes.Load(), p.Bytes)
 	return p
 }
 
+// fail adds err to the error of the call, unless that names maxNamed files already.
 func (c *copyJob) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -339,8 +371,9 @@ func (c *copyJob) handleObject(ctx context.Context, o Object) {
 	default:
 		c.skipped.Add(1)
 	}
+
 	c.objects.Add(1)
-	if c.opts.Keys == nil {
+	if c.opts.Keys == nil { // Only a listing provides the size.
 		c.bytes.Add(o.Size - counter.n)
 	}
 }
@@ -357,6 +390,7 @@ func (c *copyJob) copyUnlessDeleted(ctx context.Context, o Object, counter *byte
 		if !errors.Is(err, fs.ErrNotExist) || c.opts.Keys != nil {
 			return copied, err
 		}
+
 		if listed, err := c.from.isListed(ctx, o.Key); err != nil || !listed {
 			return false, err
 		}
@@ -370,20 +404,24 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 	if c.verify {
 		return c.verifyObject(ctx, listed.Key, counter)
 	}
+
 	o, err := c.from.Stat(ctx, listed.Key) // A listing may lack attributes.
 	if err != nil {
 		return false, err
 	}
+
 	if o.RecordedSHA256 != nil { // A damaged object is reported even if nothing would be written.
 		if _, err := c.verifyObject(ctx, o.Key, io.Discard); err != nil {
 			return false, err
 		}
 	}
+
 	defer c.collisions.await(o.Key)()
 	equal, exists, err := c.compare(ctx, o)
 	if equal || err != nil || c.opts.DryRun {
 		return !equal && err == nil, err
 	}
+
 	if err := c.from.awaitNextVersion(ctx, o); err != nil {
 		return false, err
 	}
@@ -392,6 +430,7 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 		return false, err
 	}
 	defer r.Close()
+
 	content := newCheckedReader(r, o)
 	put, err := c.to.put(ctx, o.Key, io.TeeReader(content, counter), o.exactCopy())
 	if err != nil {
@@ -401,13 +440,17 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 		}
 		return false, err
 	}
+
 	if exists {
 		c.collisions.noteReplaced(o.Key)
 	}
+
+	// The target must report the content that was sent, and unless NoVerify is set, also return it.
 	sum := content.sum()
 	if put.Size != o.Size || (put.SHA256 != nil && !bytes.Equal(put.SHA256, sum)) {
 		return false, fmt.Errorf("%w: the target has %d bytes with checksum %x, the source %d with %x", ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
 	}
+
 	if !c.opts.NoVerify {
 		var back []byte
 		back, put, err = sumOf(ctx, c.to, o.Key)
@@ -420,6 +463,7 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 			return false, fmt.Errorf("%w: the target returns content with checksum %x instead of %x", ErrCorrupt, back, sum)
 		}
 	}
+
 	c.journal.note(ctx, o, put, true)
 	return true, nil
 }

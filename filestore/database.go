@@ -8,6 +8,7 @@ func (s *Store) inDatabase() bool {
 	return ok
 }
 
+// usage returns the measurements of a store in the database, and zero for any other store.
 func (s *Store) usage() usage.Reading {
 	if m, ok := s.location.driver.(usage.Meter); ok {
 		return m.Usage()

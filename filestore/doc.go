@@ -18,7 +18,7 @@
 // filetus accepts resumable uploads, and mirror keeps unpacked bundles on each node's disk.
 // Package filestoretest has the conformance suite for a [Driver] of your own, and fault injection.
 //
-// The [guide] compares the drivers and covers providers, permissions and backups.
+// The [guide] compares the drivers. The [reference] covers providers, permissions and backups.
 //
 // # Guarantees
 //
@@ -71,4 +71,5 @@
 // encryption.
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/filestore.md
+// [reference]: https://github.com/nines-go/nines/blob/main/docs/reference/filestore.md
 package filestore

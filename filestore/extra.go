@@ -13,7 +13,8 @@ import (
 // findExtras counts the objects that only the target has, by merging the two sorted listings. With
 // CopyOptions.Delete it also returns their keys, or an error if deleting them is not safe.
 func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
-	lookalikes := map[fingerprint][]string{}
+	byFingerprint := map[fingerprint][]string{}
+
 	next, stop := iter.Pull2(c.list(ctx))
 	defer stop()
 	source := Object{}
@@ -26,6 +27,7 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 		}
 		return (omissions{}).merge(err) // The copy reports omitted files.
 	}
+
 	for o, err := range c.to.List(ctx, c.opts.Prefix, "") {
 		if _, omitted := errors.AsType[*OmittedError](err); omitted && !c.opts.Delete {
 			break
@@ -33,6 +35,7 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("the target cannot be listed: %w", err)
 		}
+
 		for more && source.Key < o.Key {
 			if err := advance(); err != nil {
 				return nil, err
@@ -42,21 +45,27 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 			kept++
 			continue
 		}
+
 		c.extra.Add(1)
 		if c.opts.Delete {
 			keys = append(keys, o.Key)
-			lookalikes[fingerprintOf(o)] = append(lookalikes[fingerprintOf(o)], o.Key)
+			byFingerprint[fingerprintOf(o)] = append(byFingerprint[fingerprintOf(o)], o.Key)
 		}
 	}
+
 	if len(keys) == 0 {
 		return nil, nil
 	}
+
+	// checkDeletion compares listed with the number of deletions, so the source need not be counted
+	// any further than that.
 	for more && listed < int64(len(keys)) {
 		if err := advance(); err != nil {
 			return nil, err
 		}
 	}
-	if err = c.checkSource(ctx, lookalikes); err == nil && !c.opts.DeleteMost {
+
+	if err = c.checkSource(ctx, byFingerprint); err == nil && !c.opts.DeleteMost {
 		err = readOrigin(ctx, c.from, c.to, c.opts.Prefix).checkDeletion(int64(len(keys)), kept, listed)
 	}
 	if err != nil {
@@ -86,12 +95,16 @@ var (
 // source under a longer or shorter key.
 func (c *copyJob) checkSource(ctx context.Context, extras map[fingerprint][]string) error {
 	result := errEmptySource
-	apart := map[[2]string]bool{} // pairs of folders that are known to be different ones
+	apart := map[[2]string]bool{} // prefixes in the source and the target that do not overlap
 	for o, err := range c.list(ctx) {
 		if err != nil {
 			return omissions{}.merge(err) // Omitted files prevent all deletions.
 		}
 		result = nil
+
+		// If one store is a folder of the other, both list the same file, and one key is the other
+		// with that folder before it. A copy can look alike, so checkApart decides by writing an
+		// object.
 		for _, key := range extras[fingerprintOf(o)] {
 			var pair [2]string
 			if strings.HasSuffix(o.Key, "/"+key) {
@@ -99,6 +112,7 @@ func (c *copyJob) checkSource(ctx context.Context, extras map[fingerprint][]stri
 			} else if strings.HasSuffix(key, "/"+o.Key) {
 				pair[1] = strings.TrimSuffix(key, o.Key)
 			}
+
 			if pair == [2]string{} || apart[pair] || c.opts.DryRun {
 				continue
 			}
@@ -118,6 +132,7 @@ func (c *copyJob) checkApart(ctx context.Context, fromPrefix, toPrefix string) e
 	if _, err := c.to.put(ctx, toPrefix+name, strings.NewReader(""), &PutOptions{}); err != nil {
 		return err
 	}
+
 	found, err := c.from.Exists(ctx, fromPrefix+name)
 	if found {
 		err = errOverlap
@@ -132,8 +147,9 @@ func (c *copyJob) deleteObstacles(ctx context.Context, extras []string) (rest []
 	if len(extras) == 0 {
 		return nil, nil
 	}
-	// Both maps have the folded names of the extras and their folders. They tell whether the
-	// source has a file, or a folder, of that name.
+	// Both maps are keyed by the folded names of the extras and of their folders. They record
+	// whether the source has a file, or a folder, of that name. The keys of isFile also select the
+	// names that matter, so that the other keys of the source take no memory.
 	isFile := map[string]bool{}
 	isFolder := map[string]bool{}
 	for _, key := range extras {
@@ -141,6 +157,7 @@ func (c *copyJob) deleteObstacles(ctx context.Context, extras []string) (rest []
 			isFile[name] = false
 		}
 	}
+
 	for o, err := range c.list(ctx) {
 		if err != nil {
 			return extras, omissions{}.merge(err) // An incomplete listing allows no deletion.
@@ -154,6 +171,9 @@ func (c *copyJob) deleteObstacles(ctx context.Context, extras []string) (rest []
 			}
 		}
 	}
+
+	// An extra is an obstacle if its name is that of a file or folder of the source, or if one of
+	// its folders has the name of a file of the source.
 	for _, key := range extras {
 		obstacle := isFolder[foldKey(key)]
 		for name := range withParents(foldKey(key)) {
@@ -203,6 +223,8 @@ func (c *copyJob) deleteExtra(ctx context.Context, key string) error {
 		c.extra.Add(-1)
 		return nil
 	}
+
+	// A name that the source refuses cannot be one of its objects.
 	if err == nil || errors.Is(err, ErrInvalidKey) {
 		err = c.to.Delete(ctx, key)
 	}

@@ -25,13 +25,15 @@ type File struct {
 	s      *Store
 	o      Object
 	r      *reader // the open download, which Read and all sections share, or nil
-	pos    int64
-	window int64 // the length that Read requests next, or 0 for the rest
-	lazy   bool  // it was opened without a download
+	pos    int64   // the offset of the next Read
+	window int64   // the length that Read requests next, or 0 for the rest
+	lazy   bool    // it was opened without a download
 	closed bool
-	ahead  *transfer.ReadAhead
+	ahead  *transfer.ReadAhead // serves ReadAt
 
-	snapshot atomic.Pointer[transfer.Snapshot] // of the first download that had one
+	// snapshot keeps the opened version readable after the object is replaced or deleted. It comes
+	// from the first download that had one, and is nil if the driver provides none.
+	snapshot atomic.Pointer[transfer.Snapshot]
 }
 
 // Open opens an object and starts its download. ctx applies to all operations on the file. Reading
@@ -49,6 +51,7 @@ func (s *Store) OpenLazy(ctx context.Context, key string) (*File, error) {
 	return s.open(ctx, key, s.isRemote())
 }
 
+// open implements Open and OpenLazy. If lazy is set, it starts no download.
 func (s *Store) open(ctx context.Context, key string, lazy bool) (_ *File, err error) {
 	f := &File{ctx: ctx, s: s, lazy: lazy}
 	if lazy {
@@ -59,6 +62,7 @@ func (s *Store) open(ctx context.Context, key string, lazy bool) (_ *File, err e
 	if err != nil {
 		return nil, err
 	}
+
 	if f.o.Size < 0 {
 		_ = f.Close()
 		return nil, s.end("open", key, errors.New("the driver does not report its size"))
@@ -88,6 +92,7 @@ func (f *File) Read(b []byte) (int, error) {
 	case len(b) == 0:
 		return 0, nil
 	}
+
 	if f.r == nil || !f.r.moveTo(f.pos) {
 		length := f.window
 		if length > 0 {
@@ -98,6 +103,7 @@ func (f *File) Read(b []byte) (int, error) {
 		}
 		f.window = min(length, f.o.Size/windowGrowth+1) * windowGrowth
 	}
+
 	n, err := f.readOpen(b)
 	f.pos += int64(n)
 	return n, err
@@ -124,11 +130,13 @@ func (f *File) prepare(offset, length int64) (err error) {
 	if f.r != nil && f.r.moveTo(offset) {
 		return nil
 	}
+
 	_ = f.release() // Nothing more is needed from that download.
 	f.r, err = f.open(offset, length)
 	return err
 }
 
+// release closes the open download, if any.
 func (f *File) release() error {
 	r := f.r
 	f.r = nil
@@ -186,6 +194,7 @@ func (f *File) Section(offset, length int64) (io.Reader, error) {
 	if offset < 0 || length < 0 {
 		return nil, &fs.PathError{Op: "read", Path: f.o.Key, Err: fs.ErrInvalid}
 	}
+
 	s := &section{f: f, pos: offset, left: max(min(length, f.o.Size-offset), 0)}
 	if s.left > 0 {
 		if err := f.prepare(s.pos, s.left); err != nil {
@@ -219,6 +228,7 @@ func (s *section) WriteTo(w io.Writer) (written int64, err error) {
 		if err := s.f.prepare(s.pos, s.left); err != nil {
 			return written, err
 		}
+
 		want := min(s.left, s.f.r.end-s.pos)
 		n, err := s.f.r.writeTo(w, want)
 		written, s.pos = written+n, s.pos+n
@@ -238,12 +248,17 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 	case io.SeekEnd:
 		offset += f.o.Size
 	}
+
 	if f.closed || offset < 0 {
 		return 0, &fs.PathError{Op: "seek", Path: f.o.Key, Err: fs.ErrInvalid}
 	}
+
 	if offset != f.pos {
 		f.pos = offset
 		f.window = 0
+
+		// A seek to the start is followed by one request for the whole object. At any other offset,
+		// a lazy file begins with a small request; see firstWindow.
 		if offset > 0 && f.lazy {
 			f.window = firstWindow
 		}
@@ -276,6 +291,7 @@ func (f *File) fetch(b []byte, offset int64) error {
 		return err
 	}
 	defer r.Close()
+
 	if _, err = io.ReadFull(r, b); err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
@@ -287,6 +303,7 @@ func (f *File) Close() error {
 	if f.closed {
 		return fs.ErrClosed
 	}
+
 	f.closed = true
 	f.ahead = nil
 	f.snapshot.Store(nil)

@@ -26,12 +26,15 @@ type storeFS struct {
 
 func (f storeFS) Open(name string) (fs.File, error) {
 	fault := func(err error) (fs.File, error) { return nil, &fs.PathError{Op: "open", Path: name, Err: err} }
+
 	if !fs.ValidPath(name) {
 		return fault(fs.ErrInvalid)
 	}
 	if err := f.checkLiteral(name); err != nil {
 		return fault(err)
 	}
+
+	// An object takes precedence over a folder of the same name.
 	if name != "." {
 		file, err := f.s.Open(f.ctx, name)
 		if err == nil {
@@ -44,6 +47,7 @@ func (f storeFS) Open(name string) (fs.File, error) {
 			return fault(err)
 		}
 	}
+
 	entries, err := f.readDir(name)
 	if err != nil {
 		return fault(err)
@@ -54,12 +58,15 @@ func (f storeFS) Open(name string) (fs.File, error) {
 // checkLiteral returns fs.ErrNotExist if the storage could find name only by reading a backslash as
 // a separator, which io/fs forbids.
 func (f storeFS) checkLiteral(name string) error {
-	if !f.s.mayFold(name) {
+	if !f.s.hasAmbiguousBackslash(name) {
 		return nil
 	}
+
+	// Find the first segment that has a backslash. Its folder must list it under exactly that name.
 	for strings.Contains(path.Dir(name), `\`) {
 		name = path.Dir(name)
 	}
+
 	entries, err := f.readDir(path.Dir(name))
 	named := func(e fs.DirEntry) bool { return e.Name() == path.Base(name) }
 	if err == nil && !slices.ContainsFunc(entries, named) {
@@ -77,6 +84,8 @@ func (f storeFS) ReadDir(name string) ([]fs.DirEntry, error) {
 	return entries, nil
 }
 
+// readDir is ReadDir without the fs.PathError. It returns fs.ErrNotExist if there is no such
+// folder.
 func (f storeFS) readDir(name string) ([]fs.DirEntry, error) {
 	if !fs.ValidPath(name) {
 		return nil, fs.ErrInvalid
@@ -84,10 +93,12 @@ func (f storeFS) readDir(name string) ([]fs.DirEntry, error) {
 	if err := f.checkLiteral(name); err != nil {
 		return nil, err
 	}
+
 	prefix := strings.TrimPrefix(name+"/", "./")
 	if f.s.checkPrefix(prefix) != nil {
 		return nil, fs.ErrNotExist
 	}
+
 	var entries []fs.DirEntry
 	for o, err := range f.s.List(f.ctx, prefix, "/") {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok && omitted.OnlyInvalidKeys() {
@@ -100,9 +111,11 @@ func (f storeFS) readDir(name string) ([]fs.DirEntry, error) {
 			entries = append(entries, fs.FileInfoToDirEntry(info{o}))
 		}
 	}
+
 	if len(entries) == 0 && name != "." {
 		return nil, f.checkFolder(name)
 	}
+
 	// An object is listed before a folder of the same name, and it is the one that Open finds.
 	slices.SortStableFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 	return slices.CompactFunc(entries, func(a, b fs.DirEntry) bool { return a.Name() == b.Name() }), nil
@@ -114,6 +127,8 @@ func (f storeFS) checkFolder(name string) error {
 		if err := (omissions{}).merge(err); err != nil || o.Key == name+"/" {
 			return err
 		}
+
+		// The listing is sorted, so the folder cannot follow.
 		if o.Key > name+"/" {
 			break
 		}
@@ -121,6 +136,7 @@ func (f storeFS) checkFolder(name string) error {
 	return fs.ErrNotExist
 }
 
+// dir is an open folder of a storeFS. entries holds those that ReadDir has not yet returned.
 type dir struct {
 	info    info
 	entries []fs.DirEntry
@@ -139,6 +155,7 @@ func (d *dir) ReadDir(n int) ([]fs.DirEntry, error) {
 		}
 		n = len(d.entries)
 	}
+
 	out := d.entries[:n]
 	d.entries = d.entries[n:]
 	return out, nil

@@ -33,6 +33,8 @@ func (s *Store) readFile(ctx context.Context, key string) ([]byte, error) {
 		return nil, err
 	}
 	defer r.Close()
+
+	// ReadFrom wants bytes.MinRead of free space for each read, even the one that finds the end.
 	b := bytes.NewBuffer(make([]byte, 0, o.Size+bytes.MinRead))
 	if _, err := b.ReadFrom(struct{ io.Reader }{r}); err != nil {
 		return nil, s.end("read", key, err)
@@ -46,6 +48,7 @@ func (s *Store) WriteFile(ctx context.Context, key string, b []byte, opts *PutOp
 	if opts != nil {
 		o = *opts
 	}
+
 	o.Size = int64(len(b))
 	return s.Put(ctx, key, bytes.NewReader(b), &o)
 }
@@ -66,17 +69,22 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 	if err := errors.Join(s.begin(ctx, "copy", from), s.beginCreate(ctx, "copy", to)); err != nil {
 		return Object{}, err
 	}
+
 	s.copies.Add(1)
 	if from == to {
 		o, err := s.driver.Stat(ctx, from)
 		return o, s.end("copy", from, err)
 	}
+
 	if c, ok := s.driver.(Copier); ok {
 		o, err := c.Copy(ctx, from, to)
 		if !errors.Is(err, errors.ErrUnsupported) {
 			return o, s.end("copy", from, err)
 		}
 	}
+
+	// The options carry the recorded size and checksum, so the driver refuses damaged content. The
+	// bytes do not reach the caller, so they go to a counter that Stats does not report.
 	r, o, err := openReader(ctx, s.driver, from, &GetOptions{}, new(atomic.Int64))
 	if err != nil {
 		return Object{}, s.end("copy", from, err)
@@ -97,12 +105,14 @@ func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *Appen
 	if err := s.beginWrite(ctx, "append", key); err != nil {
 		return Object{}, err
 	}
+
 	if opts == nil {
 		opts = &AppendOptions{}
 	}
 	if err := opts.check(); err != nil {
 		return Object{}, fmt.Errorf("filestore: append %q: %w", key, err)
 	}
+
 	s.appends.Add(1)
 	src, done := newSource(ctx, r)
 	defer done()
@@ -110,7 +120,9 @@ func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *Appen
 	return o, s.end("append", key, err)
 }
 
+// append lets the driver extend the object if it can, and otherwise rewrites the object.
 func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
+	// An Appender may take an At of 0 for no condition, so the rewrite handles that case.
 	wantEmpty := opts.CheckAt && opts.At == 0
 	if a, ok := s.driver.(Appender); ok && !wantEmpty {
 		o, err := a.Append(ctx, key, r, opts)
@@ -126,9 +138,13 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 		return Object{}, err
 	}
 	defer old.Close()
+
 	if (opts.At != 0 || wantEmpty) && opts.At != o.Size {
 		return Object{}, fmt.Errorf("%w: it has %d bytes, not %d", ErrPrecondition, o.Size, opts.At)
 	}
+
+	// IfMatch keeps the rewrite from undoing a concurrent write. The checkedReader keeps it from
+	// giving damaged content a new checksum.
 	put := o.Attributes()
 	if opts.Size != 0 {
 		put.Size = o.Size + opts.Size
@@ -136,6 +152,7 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 	if s.driver.Capabilities().IfMatch {
 		put.IfMatch = o.Version
 	}
+
 	longer, err := s.driver.Put(ctx, key, io.MultiReader(newCheckedReader(old, o), r), put)
 	if err == nil {
 		s.bytesIn.Add(longer.Size - o.Size)
@@ -155,10 +172,12 @@ func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (s
 	if err := s.begin(ctx, "sign", key); err != nil {
 		return "", err
 	}
+
 	full, err := opts.complete(key)
 	if err != nil {
 		return "", fmt.Errorf("filestore: sign %q: %w", key, err)
 	}
+
 	if full.Method == "PUT" {
 		err = s.beginCreate(ctx, "sign", key)
 	} else if CheckKey(key) != nil { // Such a name is accepted only if the file exists.
@@ -167,20 +186,24 @@ func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (s
 	if err != nil {
 		return "", err
 	}
+
 	signer, ok := s.driver.(Signer)
 	if !ok {
 		return "", fmt.Errorf("filestore: sign %q: %w", key, errors.ErrUnsupported)
 	}
+
 	if full.Method == "GET" && (opts == nil || opts.Filename == "") && s.Capabilities().SignedURL {
 		full.Filename = cmp.Or(s.storedFilename(ctx, key), full.Filename)
 		if err := ctx.Err(); err != nil {
 			return "", s.end("sign", key, err)
 		}
 	}
+
 	url, err := signer.SignedURL(ctx, key, full)
 	return url, s.end("sign", key, err)
 }
 
+// filenameTimeout limits the request for the stored name of a download link.
 const filenameTimeout = 5 * time.Second
 
 // storedFilename returns the original name of an object, or "" if it cannot be found. A link with
@@ -188,6 +211,7 @@ const filenameTimeout = 5 * time.Second
 func (s *Store) storedFilename(ctx context.Context, key string) string {
 	ctx, cancel := context.WithTimeout(ctx, filenameTimeout)
 	defer cancel()
+
 	o, err := s.driver.Stat(ctx, key)
 	if err != nil {
 		return ""

@@ -24,6 +24,7 @@ func (p *Proof) Inspect() inspect.Part {
 	return inspect.Part{Owner: p, Stats: func() any { return p.Stats() }, Lists: lists}
 }
 
+// storeLists returns the lists that the console shows for a store, with or without a Proof.
 func storeLists(s *Store) map[string]inspect.List {
 	describe := func(_ context.Context, r inspect.Request) (inspect.Page, error) {
 		return inspect.One(map[string]any{
@@ -34,7 +35,7 @@ func storeLists(s *Store) map[string]inspect.List {
 	return map[string]inspect.List{"store": {Read: describe}, "errors": {Read: s.recent.list}}
 }
 
-// A location tells an operator where a Store keeps its objects.
+// A location describes for an operator where a Store keeps its objects.
 type location struct {
 	driver Driver // without the wrappers of Wrap and Sub
 	dir    string // of Sub
@@ -51,8 +52,8 @@ func (l *location) String() string {
 	return text
 }
 
-// listSharing has the figures from which the console tells whether the store is shared. The card's
-// statistics may lack them, because a program can replace those.
+// listSharing lists the figures from which the console determines whether the store is shared. The
+// statistics of the console's card may lack them, because a program can replace those.
 func (p *Proof) listSharing(context.Context, inspect.Request) (inspect.Page, error) {
 	s := p.Stats()
 	return inspect.One(map[string]any{
@@ -76,6 +77,7 @@ func (p *Proof) listPeers(_ context.Context, r inspect.Request) (page inspect.Pa
 		peers[id] = *peer
 	}
 	p.mu.Unlock()
+
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		peer := peers[id]
 		row := peerRow{Peer: id, Result: "unknown", Probed: peer.lastProbe}
@@ -84,9 +86,11 @@ func (p *Proof) listPeers(_ context.Context, r inspect.Request) (page inspect.Pa
 		} else if peer.notShared {
 			row.Result = "not shared"
 		}
+
 		if peer.err != nil && !peer.shared {
 			row.Error = r.Redact(peer.err.Error())
 		}
+
 		if id > string(r.After) {
 			page.Add(r.Limit, id, row)
 		}
@@ -109,15 +113,19 @@ type failedCall struct {
 	Error     string    `json:"error"`
 }
 
+// add records a failed call, and drops the oldest if there are maxRecentErrors.
 func (e *recentErrors) add(op, key string, err error) {
 	call := failedCall{Operation: op, Key: key, Error: fmt.Sprintf("%.2000s", err)}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	// The time is the key of the list, so it must be unique even on a coarse clock.
 	call.At = time.Now().Round(0)
 	if n := len(e.calls); n > 0 && !call.At.After(e.calls[n-1].At) {
 		call.At = e.calls[n-1].At.Add(time.Nanosecond)
 	}
+
 	if len(e.calls) == maxRecentErrors {
 		e.calls = slices.Delete(e.calls, 0, 1)
 	}
@@ -129,11 +137,13 @@ func (e *recentErrors) list(_ context.Context, r inspect.Request) (page inspect.
 	e.mu.Lock()
 	calls := slices.Clone(e.calls)
 	e.mu.Unlock()
+
 	for _, call := range slices.Backward(calls) {
 		key := inspect.Descending(call.At.UnixNano())
 		if key <= string(r.After) {
 			continue
 		}
+
 		call.Key = r.Redact(call.Key)
 		call.Error = r.Redact(call.Error)
 		if !page.Add(r.Limit, key, call) {

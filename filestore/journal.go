@@ -29,15 +29,17 @@ type journal struct {
 
 	mu      sync.Mutex
 	entries map[[8]byte]journalEntry
-	changed bool
+	changed bool      // entries differs from the stored journal
 	saveAt  time.Time // zero while a save is in flight
 }
 
+// journalEntry records the result of pairOf for the versions of one key that were found equal.
 type journalEntry struct {
 	pair [16]byte
 	used bool // by this Copy
 }
 
+// journalKey identifies a key in the journal.
 func journalKey(key string) [8]byte {
 	sum := sha256.Sum256([]byte(key))
 	return [8]byte(sum[:])
@@ -63,11 +65,13 @@ const journalEntrySize = 8 + 16
 func (j *journal) read(ctx context.Context) {
 	j.entries = map[[8]byte]journalEntry{}
 	j.saveAt = time.Now().Add(journalInterval)
+
 	r, _, err := j.target.Get(ctx, journalName, &GetOptions{})
 	if err != nil {
 		return
 	}
 	defer r.Close()
+
 	b, _ := io.ReadAll(r) // The entries before a failure are valid.
 	for b, ok := bytes.CutPrefix(b, []byte(journalHeader)); ok && len(b) >= journalEntrySize; b = b[journalEntrySize:] {
 		j.entries[[8]byte(b)] = journalEntry{pair: [16]byte(b[8:])}
@@ -79,9 +83,11 @@ func (j *journal) has(ctx context.Context, source, target Object) bool {
 	if !needsJournal(source, target) {
 		return false
 	}
+
 	j.load.Do(func() { j.read(ctx) })
 	key := journalKey(source.Key)
 	pair := pairOf(source, target)
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.entries[key].pair != pair {
@@ -97,20 +103,25 @@ func (j *journal) note(ctx context.Context, source, target Object, equal bool) {
 	if !needsJournal(source, target) {
 		return
 	}
+
 	j.load.Do(func() { j.read(ctx) })
 	key := journalKey(source.Key)
 	pair := pairOf(source, target)
+
 	j.mu.Lock()
 	j.changed = j.changed || (j.entries[key].pair == pair) != equal
 	delete(j.entries, key)
 	if equal {
 		j.entries[key] = journalEntry{pair, true}
 	}
+
+	// Clearing saveAt keeps the other workers from starting a save of their own.
 	due := !j.saveAt.IsZero() && time.Now().After(j.saveAt)
 	if due {
 		j.saveAt = time.Time{}
 	}
 	j.mu.Unlock()
+
 	if due {
 		j.save(ctx, false)
 	}
@@ -124,6 +135,7 @@ const journalRestFactor = 20
 // not used. A failure only costs the next Copy time, so it does not fail this one.
 func (j *journal) save(ctx context.Context, prune bool) {
 	began := time.Now()
+
 	j.mu.Lock()
 	b := []byte(journalHeader)
 	for key, e := range j.entries {
@@ -136,10 +148,12 @@ func (j *journal) save(ctx context.Context, prune bool) {
 	changed := j.changed
 	j.changed = false
 	j.mu.Unlock()
+
 	var err error
 	if changed && ctx.Err() == nil {
 		_, err = j.target.Put(ctx, journalName, bytes.NewReader(b), &PutOptions{Size: int64(len(b))})
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.changed = j.changed || err != nil

@@ -43,8 +43,10 @@ func CheckKey(key string) error {
 	return nil
 }
 
+// checkGrammar is CheckKey without the rule that keys are not below Reserved.
 func checkGrammar(key string) error {
 	fault := func(why string) error { return fmt.Errorf("%w %q: %s", ErrInvalidKey, shorten(key), why) }
+
 	switch {
 	case key == "":
 		return fault("it is empty")
@@ -57,6 +59,7 @@ func checkGrammar(key string) error {
 	case strings.ContainsFunc(key, unicode.IsControl):
 		return fault("it has a control character")
 	}
+
 	for segment := range strings.SplitSeq(key, "/") {
 		switch {
 		case segment == "":
@@ -80,26 +83,29 @@ func wrapInvalidKey(name string, err error) error {
 	}
 	rejected := len(name) > MaxKey || slices.ContainsFunc(strings.Split(name, "/"), odd) ||
 		!utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl)
+
 	if invalid := CheckKey(name); invalid != nil && (rejected || errors.Is(err, fs.ErrNotExist)) {
 		return fmt.Errorf("%w (%w)", err, invalid)
 	}
 	return err
 }
 
-// mayFold reports whether name has a backslash that the storage may read as a slash.
-func (s *Store) mayFold(name string) bool {
+// hasAmbiguousBackslash reports whether name has a backslash that the storage may read as a slash.
+func (s *Store) hasAmbiguousBackslash(name string) bool {
 	return strings.Contains(name, `\`) && !s.driver.Capabilities().LiteralBackslash
 }
 
-func slashed(name string) string { return strings.ReplaceAll(name, `\`, "/") }
+// withSlashes returns name with its backslashes replaced by slashes.
+func withSlashes(name string) string { return strings.ReplaceAll(name, `\`, "/") }
 
 // checkPrefix accepts every beginning of a name that checkConfined accepts. It is stricter about
 // backslashes, because the folders `\a` and `a\` may contain the objects of the folder "a".
 func (s *Store) checkPrefix(prefix string) error {
+	// A prefix may end in a segment that is still empty, "." or "..". The letter completes it.
 	name := prefix + "x"
 	if s.checkConfined(name) != nil ||
-		(s.mayFold(prefix) && (s.checkConfined(slashed(name)) != nil || climbs(prefix))) {
-		return unconfined(prefix)
+		(s.hasAmbiguousBackslash(prefix) && (s.checkConfined(withSlashes(name)) != nil || hasParentSegment(prefix))) {
+		return unconfinedError(prefix)
 	}
 	return nil
 }
@@ -110,31 +116,35 @@ func (s *Store) checkConfined(name string) error {
 	if strings.ContainsRune(name, 0) || strings.HasPrefix(name+"/", Reserved) {
 		return CheckKey(name)
 	}
-	folds := s.mayFold(name)
+
+	// Where backslashes may be separators, a segment such as `.\` does not lead down either.
+	ambiguous := s.hasAmbiguousBackslash(name)
 	for segment := range strings.SplitSeq(name, "/") {
-		if folds {
-			segment = path.Clean("/" + slashed(segment))[1:]
+		if ambiguous {
+			segment = path.Clean("/" + withSlashes(segment))[1:]
 		}
 		if segment == "" || segment == "." || segment == ".." {
-			return unconfined(name)
+			return unconfinedError(name)
 		}
 	}
-	if folds && (climbs(name) || strings.HasPrefix(path.Clean("/"+slashed(name))+"/", "/"+Reserved)) {
-		return unconfined(name)
+
+	if ambiguous && (hasParentSegment(name) || strings.HasPrefix(path.Clean("/"+withSlashes(name))+"/", "/"+Reserved)) {
+		return unconfinedError(name)
 	}
 	return nil
 }
 
-func unconfined(name string) error {
+// unconfinedError returns the error for a name or prefix that may lead out of its folder.
+func unconfinedError(name string) error {
 	return fmt.Errorf(`%w %q: the storage may read it as a path to another folder: `+
 		`use no empty, ".", ".." or reserved segment between slashes or backslashes`,
 		ErrInvalidKey, shorten(name))
 }
 
-// climbs reports whether name has a ".." segment on a system that reads backslashes as slashes and
-// ignores trailing spaces.
-func climbs(name string) bool {
-	for segment := range strings.SplitSeq(slashed(name), "/") {
+// hasParentSegment reports whether name has a ".." segment on a system that reads backslashes as
+// slashes and ignores trailing spaces.
+func hasParentSegment(name string) bool {
+	for segment := range strings.SplitSeq(withSlashes(name), "/") {
 		if strings.TrimRight(segment, " ") == ".." {
 			return true
 		}
@@ -145,13 +155,14 @@ func climbs(name string) bool {
 // foldKey returns the same string for keys that some storage treats as one: keys that differ in
 // case, Unicode normalization, kind of slash, or dots and spaces at the end of a segment.
 func foldKey(key string) string {
-	segments := strings.Split(slashed(strings.ToLower(strings.ToUpper(norm.NFKC.String(key)))), "/")
+	segments := strings.Split(withSlashes(strings.ToLower(strings.ToUpper(norm.NFKC.String(key)))), "/")
 	for i, segment := range segments {
 		segments[i] = strings.TrimRight(segment, ". ")
 	}
 	return path.Join(segments...)
 }
 
+// shorten cuts a long key or value for an error message.
 func shorten(key string) string {
 	if len(key) > 80 {
 		return key[:80] + "…"

@@ -32,9 +32,11 @@ func (s *Store) ListAfter(ctx context.Context, prefix, delimiter, after string) 
 			return
 		}
 		s.lists.Add(1)
+
 		wanted := func(key string) bool {
 			return key > after && strings.HasPrefix(key, prefix) && !strings.HasPrefix(key, Reserved)
 		}
+
 		omitted := omissions{}
 		for o, err := range TryListAfter(ctx, s.driver, safePrefix(prefix), delimiter, after) {
 			if err != nil {
@@ -44,6 +46,7 @@ func (s *Store) ListAfter(ctx context.Context, prefix, delimiter, after string) 
 				}
 				break
 			}
+
 			if !wanted(o.Key) {
 				continue
 			}
@@ -53,6 +56,9 @@ func (s *Store) ListAfter(ctx context.Context, prefix, delimiter, after string) 
 				return
 			}
 		}
+
+		// An omitted name matters if it is in the requested part of the listing, or if that part
+		// begins inside it, as in an unreadable folder.
 		maps.DeleteFunc(omitted, func(name string, _ error) bool {
 			return !wanted(name) && !strings.HasPrefix(max(prefix, after), name)
 		})
@@ -62,6 +68,7 @@ func (s *Store) ListAfter(ctx context.Context, prefix, delimiter, after string) 
 	}
 }
 
+// beginList is begin for a listing.
 func (s *Store) beginList(prefix, delimiter string) error {
 	if s.closed.Load() {
 		return ErrClosed
@@ -83,6 +90,7 @@ func safePrefix(prefix string) string {
 	if i := strings.IndexRune(rest, utf8.RuneError); i >= 0 {
 		rest = rest[:i]
 	}
+
 	if strings.Trim(strings.TrimSpace(rest), ".") == "" {
 		return dir
 	}

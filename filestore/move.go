@@ -24,21 +24,27 @@ func (s *Store) Move(ctx context.Context, from, to string) error {
 	if err := errors.Join(s.begin(ctx, "move", from), s.beginCreate(ctx, "move", to)); err != nil {
 		return err
 	}
+
 	if from != to {
 		if err := TryRename(ctx, s.driver, from, to); !errors.Is(err, errors.ErrUnsupported) {
 			return s.end("move", from, err)
 		}
 	}
-	src, err := s.current(ctx, from)
+
+	src, err := s.statUncached(ctx, from)
 	if err != nil || from == to {
 		return s.end("move", from, err)
 	}
-	old, err := s.current(ctx, to)
+
+	// If both keys name one file, deleting from would delete the copy too. They are known to be two
+	// files if to is missing, or has another size or time.
+	old, err := s.statUncached(ctx, to)
 	distinct := errors.Is(err, fs.ErrNotExist) ||
 		(err == nil && (old.Size != src.Size || !old.Modified.Equal(src.Modified)))
 	if !distinct || foldKey(from) == foldKey(to) { // A cache may be stale for one of two spellings.
 		return s.moveWithSpare(ctx, from, to, src, old)
 	}
+
 	if _, err := s.copyConfirmed(ctx, from, to, src, old); err != nil {
 		return err
 	}
@@ -61,6 +67,9 @@ func (s *Store) moveWithSpare(ctx context.Context, from, to string, src, old Obj
 	if err == nil {
 		_, err = s.copyConfirmed(ctx, key, to, spare, old)
 	}
+
+	// finish deletes from, and then copies the spare once more, in case that has deleted to as
+	// well.
 	finish := func(ctx context.Context, err error) error {
 		if err != nil {
 			_ = s.Delete(ctx, key) // It may not exist, and from is intact.
@@ -72,6 +81,7 @@ func (s *Store) moveWithSpare(ctx context.Context, from, to string, src, old Obj
 		}
 		return errors.Join(ignoreMissing(deleteErr), ignoreMissing(s.Delete(ctx, key)))
 	}
+
 	// Cancellation must not leave the content under the spare key, so these steps outlive ctx.
 	done := make(chan error, 1)
 	var wg sync.WaitGroup
@@ -92,14 +102,18 @@ func (s *Store) copyConfirmed(ctx context.Context, from, to string, src, old Obj
 	if err != nil {
 		return Object{}, err
 	}
-	now, err := s.current(ctx, from)
+
+	now, err := s.statUncached(ctx, from)
 	if err == nil && now.Version != src.Version {
 		err = fmt.Errorf("%w: it was replaced during the copy and is kept", ErrPrecondition)
 	}
 	if err != nil {
 		return Object{}, s.end("move", from, err)
 	}
-	dst, err := s.current(ctx, to)
+
+	// If the object at to differs from the source, that is accepted only if it is neither the old
+	// object nor the result of this copy. Another writer has then replaced the copy.
+	dst, err := s.statUncached(ctx, to)
 	differs := dst.Size != src.Size ||
 		(dst.SHA256 != nil && src.SHA256 != nil && !bytes.Equal(dst.SHA256, src.SHA256))
 	overwritten := dst.Version != old.Version && dst.Version != copied.Version
@@ -109,9 +123,9 @@ func (s *Store) copyConfirmed(ctx context.Context, from, to string, src, old Obj
 	return dst, s.end("move", from, err)
 }
 
-// current is Stat without the attribute cache of a network file system, which only opening a file
-// bypasses. An object store has no such cache, and opening a file there starts a download.
-func (s *Store) current(ctx context.Context, key string) (Object, error) {
+// statUncached is Stat without the attribute cache of a network file system, which only opening a
+// file bypasses. An object store has no such cache, and opening a file there starts a download.
+func (s *Store) statUncached(ctx context.Context, key string) (Object, error) {
 	if s.isRemote() || s.driver.Capabilities().Copy {
 		return s.driver.Stat(ctx, key)
 	}

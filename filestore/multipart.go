@@ -42,6 +42,7 @@ func TryMultipart(d Driver) Multiparter {
 	return noMultipart{}
 }
 
+// noMultipart stands in for a driver that cannot join parts.
 type noMultipart struct{}
 
 func (noMultipart) PartLimits() PartLimits                   { return PartLimits{} }
@@ -68,6 +69,7 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 	if err := s.beginCreate(ctx, "join", key); err != nil {
 		return Object{}, err
 	}
+
 	var full PutOptions
 	if opts != nil {
 		full = *opts
@@ -80,6 +82,7 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 		return Object{}, fmt.Errorf("filestore: join %q: %w", key, err)
 	}
 	full.Size = size
+
 	if full.Filename != "" {
 		inline := strings.HasPrefix(full.ContentDisposition, "inline")
 		full.ContentDisposition = Disposition(full.Filename, inline)
@@ -88,6 +91,7 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 		return Object{}, fmt.Errorf("filestore: join %q: %w: this driver stores no HTTP headers or file name",
 			key, errors.ErrUnsupported)
 	}
+
 	if beforeCommit == nil {
 		beforeCommit = func() error { return nil }
 	}
@@ -106,6 +110,7 @@ func (s *Store) checkParts(parts []Object) (size int64, err error) {
 		return 0, fmt.Errorf("%w: there are %d parts, and this storage joins at most %d",
 			errors.ErrUnsupported, len(parts), limits.MaxParts)
 	}
+
 	for i, p := range parts {
 		if err := errors.Join(CheckKey(p.Key), s.checkConfined(p.Key)); err != nil {
 			return 0, err
@@ -113,6 +118,8 @@ func (s *Store) checkParts(parts []Object) (size int64, err error) {
 		if p.Version == "" {
 			return 0, fmt.Errorf("the part %q has no Version: give the result of Put or List", p.Key)
 		}
+
+		// Every part must have the size of the first, except that the last may be smaller.
 		least := max(parts[0].Size, limits.MinPart)
 		most := min(parts[0].Size, limits.MaxPart)
 		if i == len(parts)-1 {
@@ -156,6 +163,7 @@ func (s *sub) JoinParts(ctx context.Context, key string, parts []Object, opts *P
 	if err != nil {
 		return Object{}, err
 	}
+
 	outer := make([]Object, len(parts))
 	for i, p := range parts {
 		if p.Key, err = s.outer(p.Key); err != nil {
@@ -163,6 +171,7 @@ func (s *sub) JoinParts(ctx context.Context, key string, parts []Object, opts *P
 		}
 		outer[i] = p
 	}
+
 	o, err := TryMultipart(s.d).JoinParts(ctx, key, outer, opts, beforeCommit)
 	return s.inner(o), err
 }

@@ -24,7 +24,8 @@ var reservedName = regexp.MustCompile(`(?i)^((con|prn|aux|nul|(com|lpt)[0-9¹²�
 // Different names can give the same result, so put it below a unique prefix, and keep the original
 // in PutOptions.Filename.
 func KeyFromName(name string) string {
-	name = strings.TrimRight(slashed(name), "/")
+	// Keep the last segment, and replace the characters that Windows forbids or that are not text.
+	name = strings.TrimRight(withSlashes(name), "/")
 	name = strings.Map(func(r rune) rune {
 		if unicode.In(r, unicode.Cc, unicode.Bidi_Control) ||
 			strings.ContainsRune("<>:\"|?*\ufffd\ufffe\uffff", r) {
@@ -32,17 +33,21 @@ func KeyFromName(name string) string {
 		}
 		return r
 	}, name[strings.LastIndexByte(name, '/')+1:])
+
 	name = strings.TrimRightFunc(name, func(r rune) bool { return r == '.' || unicode.IsSpace(r) })
 	name = norm.NFC.String(strings.TrimSpace(name))
 	if name == "" {
 		return "file"
 	}
+
 	if reservedName.MatchString(name) {
 		name = "_" + name
 	}
 	if len(name) <= MaxSegment {
 		return name
 	}
+
+	// The hash keeps long names apart that differ only in the part that is cut off.
 	sum := sha256.Sum256([]byte(name))
 	suffix := fmt.Sprintf("-%x", sum[:4])
 	if ext := path.Ext(name); len(ext) <= maxExtension {

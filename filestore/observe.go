@@ -27,6 +27,9 @@ func Observe(s *Store, done func(Operation)) *Store {
 	return Wrap(s, func(d Driver) Driver { return &observed{d, done} })
 }
 
+// observed is the driver of Observe. It has every optional method, and passes it on with the Try
+// functions. Where errors.ErrUnsupported makes the Store fall back to other calls, only those are
+// reported.
 type observed struct {
 	Driver
 	done func(Operation)
@@ -53,6 +56,7 @@ func (d *observed) Get(ctx context.Context, key string, opts *GetOptions) (io.Re
 	return &observedReader{ReadCloser: r, d: d, key: key, began: began}, o, nil
 }
 
+// observedReader reports a get when it is first closed, with the bytes read and the last error.
 type observedReader struct {
 	io.ReadCloser
 	d        *observed
@@ -152,6 +156,7 @@ func (d *observed) ListAfter(ctx context.Context, prefix, delimiter, after strin
 		began := time.Now()
 		var failed error
 		defer func() { d.report("list", prefix, began, 0, failed) }()
+
 		for o, err := range TryListAfter(ctx, d.Driver, prefix, delimiter, after) {
 			failed = err
 			if !yield(o, err) {

@@ -27,6 +27,7 @@ type OmittedError struct {
 func (e *OmittedError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d omitted:", len(e.Files))
+
 	for i, name := range e.names() {
 		if i == maxNamed {
 			fmt.Fprintf(&b, "\nand %d more", len(e.Files)-i)
@@ -58,6 +59,7 @@ func (e *OmittedError) names() []string { return slices.Sorted(maps.Keys(e.Files
 type omissions map[string]error
 
 // merge takes over the files of an OmittedError and returns nil. It returns other errors unchanged.
+// Calling it on an empty value therefore ignores omitted files.
 func (m omissions) merge(err error) error {
 	if omitted, ok := errors.AsType[*OmittedError](err); ok {
 		maps.Copy(m, omitted.Files)
@@ -74,6 +76,7 @@ func (m omissions) fail(ctx context.Context, s *Store, key string, cause error) 
 	if ctx.Err() != nil || s.closed.Load() || len(m) >= maxFailures {
 		return errors.Join(ctx.Err(), cause)
 	}
+
 	if bits.OnesCount(uint(len(m))) == 1 && s.checkPrefix(key) == nil {
 		if _, err := s.isListed(ctx, key); err != nil {
 			return errors.Join(cause, err)
@@ -82,6 +85,7 @@ func (m omissions) fail(ctx context.Context, s *Store, key string, cause error) 
 	return nil
 }
 
+// err returns an *OmittedError for the collected files, or nil if there are none.
 func (m omissions) err(op, prefix string) error {
 	if len(m) == 0 {
 		return nil

@@ -27,6 +27,7 @@ const (
 	maxTTL     = 7 * 24 * time.Hour
 )
 
+// check returns an error that names every invalid option.
 func (o *PutOptions) check() error {
 	var errs []error
 	if o.Size < 0 {
@@ -38,6 +39,7 @@ func (o *PutOptions) check() error {
 	if n := len(o.SHA256); n != 0 && n != 32 {
 		errs = append(errs, fmt.Errorf("PutOptions.SHA256 has %d bytes: give 32 or none", n))
 	}
+
 	errs = append(errs,
 		checkHeader("PutOptions.ContentType", o.ContentType, maxHeader),
 		checkHeader("PutOptions.CacheControl", o.CacheControl, maxHeader),
@@ -49,6 +51,7 @@ func (o *PutOptions) check() error {
 		errs = append(errs, fmt.Errorf("PutOptions.Filename is %q: give at most %d bytes of UTF-8",
 			shorten(o.Filename), MaxKey))
 	}
+
 	size := 0
 	for name, value := range o.Metadata {
 		size += len(name) + len(EncodeMetadata(value))
@@ -62,9 +65,11 @@ func (o *PutOptions) check() error {
 	if size > maxMetadata {
 		errs = append(errs, fmt.Errorf("PutOptions.Metadata has %d bytes: at most %d are kept", size, maxMetadata))
 	}
+
 	return errors.Join(errs...)
 }
 
+// checkHeader returns an error unless value can travel in an HTTP header unchanged.
 func checkHeader(field, value string, limit int) error {
 	if len(value) > limit || strings.TrimSpace(value) != value || !isPrintable(value) {
 		return fmt.Errorf("%s is %q: give at most %d bytes of printable ASCII", field, shorten(value), limit)
@@ -72,6 +77,7 @@ func checkHeader(field, value string, limit int) error {
 	return nil
 }
 
+// isPrintable reports whether s consists of printable ASCII characters.
 func isPrintable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
@@ -103,6 +109,7 @@ func (o *AppendOptions) check() error {
 // complete returns a validated copy of o, which may be nil, with the defaults filled in.
 func (o *SignOptions) complete(key string) (*SignOptions, error) {
 	full := SignOptions{TTL: defaultTTL, Method: "GET", Filename: key[strings.LastIndexByte(key, '/')+1:]}
+
 	if o != nil {
 		if o.TTL != 0 {
 			full.TTL = o.TTL
@@ -117,6 +124,7 @@ func (o *SignOptions) complete(key string) (*SignOptions, error) {
 		full.Inline = o.Inline
 		full.Size = o.Size
 	}
+
 	var errs []error
 	if full.TTL < time.Second || full.TTL > maxTTL {
 		errs = append(errs, fmt.Errorf("SignOptions.TTL is %s: give 1s to 168h, or 0 for 6h", full.TTL))

@@ -22,8 +22,8 @@ const (
 var errWrongSource = errors.New("check that the source is mounted and is the right store; " +
 	"if it really has changed so much, set CopyOptions.DeleteMost")
 
-// origin tells whether the source of a Copy is the store that the target is a copy of. A mount point
-// can hold stray files, which the target may have too, so common keys do not prove that.
+// origin determines whether the source of a Copy is the store that the target is a copy of. A mount
+// point can hold stray files, which the target may have too, so common keys do not prove that.
 type origin struct {
 	id       string // of the source, or "" if it has none
 	recorded string // the ID of the last source that had all of the target's objects, or ""
@@ -34,7 +34,8 @@ func originKey(prefix string) string {
 	return fmt.Sprintf("%sorigin/%x", Reserved, sha256.Sum256([]byte(prefix)))
 }
 
-// readOrigin treats an ID that cannot be read as missing.
+// readOrigin reads the ID of the source, and the ID that the target has recorded for prefix or else
+// for the whole store. It treats an ID that cannot be read as missing.
 func readOrigin(ctx context.Context, from, to *Store, prefix string) origin {
 	first := func(s *Store, keys ...string) string {
 		for _, key := range keys {
@@ -44,6 +45,7 @@ func readOrigin(ctx context.Context, from, to *Store, prefix string) origin {
 		}
 		return ""
 	}
+
 	return origin{first(from, directoryIDKey, storeIDKey), first(to, originKey(prefix), originKey(""))}
 }
 
@@ -56,17 +58,19 @@ func (o origin) record(ctx context.Context, to *Store, prefix string) {
 }
 
 // checkDeletion returns errWrongSource if the target would lose too much; see CopyOptions.Delete.
-// listed is the number of the source's objects, or at least deleted.
+// deleted and kept count the objects of the target that the source lacks and has. listed counts the
+// objects of the source, but the count may have stopped once it reached deleted.
 func (o origin) checkDeletion(deleted, kept, listed int64) error {
 	var tooMany bool
 	switch o.recorded {
-	case "":
+	case "": // No source is recorded.
 		tooMany = deleted >= fewExtras && deleted > unknownRatio*kept
 	case o.id: // A folder inside it may still be unmounted.
 		tooMany = deleted >= fewExtras && deleted > recordedRatio*listed
-	default:
+	default: // The target is a copy of another store.
 		tooMany = deleted >= kept
 	}
+
 	if !tooMany {
 		return nil
 	}

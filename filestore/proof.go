@@ -209,6 +209,7 @@ func NewProof(cfg ProofConfig) (*Proof, error) {
 	if cfg.Cluster == nil || nilcheck.IsNilPointer(cfg.Cluster) {
 		errs = append(errs, errors.New("filestore: ProofConfig.Cluster is nil: give the cluster's node"))
 	}
+
 	if cfg.Interval == 0 {
 		cfg.Interval = 30 * time.Second
 		if cfg.Store != nil && cfg.Store.inDatabase() {
@@ -221,6 +222,7 @@ func NewProof(cfg ProofConfig) (*Proof, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
@@ -234,6 +236,7 @@ func NewProof(cfg ProofConfig) (*Proof, error) {
 	}, nil
 }
 
+// errNotProbed is the state of a Proof until its first round has checked the storage.
 var errNotProbed = errors.New("filestore: not probed yet")
 
 // Run probes until ctx ends or Shutdown is called.
@@ -243,16 +246,20 @@ func (p *Proof) Run(ctx context.Context) error {
 		return err
 	}
 	defer p.life.Finish()
+
 	p.cfg.Store.proof.Store(p)
 	defer p.cfg.Store.proof.CompareAndSwap(p, nil)
 	ctx, cancel := context.WithCancel(connbudget.Housekeeping(ctx))
 	defer cancel()
+
 	// A peer sends its verdict as soon as a probe has succeeded, so that handler comes first.
 	defer p.cfg.Cluster.Handle(verdictTopic, p.handleVerdict)()
 	defer p.cfg.Cluster.Handle(probeTopic, p.handleProbe)()
 	defer p.cfg.Cluster.Notify(p.wake)()
+
 	tick := time.NewTicker(min(retryInterval, p.cfg.Interval))
 	defer tick.Stop()
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		select {
@@ -261,6 +268,7 @@ func (p *Proof) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	})
+
 	for ctx.Err() == nil {
 		p.runRound(ctx)
 		select {
@@ -269,6 +277,7 @@ func (p *Proof) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 	}
+
 	cancel()
 	wg.Wait()
 	if p.reused.key != "" {
@@ -284,9 +293,11 @@ func (p *Proof) Shutdown(ctx context.Context) error { return p.life.Stop(ctx) }
 func (p *Proof) Stats() ProofStats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	s := p.stats
 	s.StorageFailing = p.storageFaultLocked() != nil
 	s.Ready, s.Established, s.StoreID, s.Members = p.firstRoundDone, p.established, p.storeID, len(p.peers)
+
 	for id, peer := range p.peers {
 		switch {
 		case peer.notShared || p.verdicts[id].code == verdictNotShared:

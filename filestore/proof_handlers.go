@@ -23,6 +23,7 @@ func (p *Proof) handleProbe(ctx context.Context, from string, payload []byte) ([
 	if !strings.HasPrefix(key, probeDir+from+"-") || checkGrammar(key) != nil {
 		return nil, fmt.Errorf("filestore: %q is not a probe of %s", key, from)
 	}
+
 	p.mu.Lock()
 	peer := p.peers[from]
 	unverified := peer == nil || !peer.responded
@@ -33,12 +34,14 @@ func (p *Proof) handleProbe(ctx context.Context, from string, payload []byte) ([
 	if unverified {
 		wake.Send(p.wake)
 	}
+
 	ctx = connbudget.Housekeeping(ctx)
 	b, err := p.cfg.Store.read(ctx, key)
 	if err == nil {
 		sum := sha256.Sum256(b)
 		return append([]byte{responseSum}, sum[:]...), nil
 	}
+
 	if fault := p.diagnoseReadError(ctx, err); fault != nil {
 		return append([]byte{responseStorageFault}, fault.Error()...), nil
 	}
@@ -54,6 +57,7 @@ func (p *Proof) diagnoseReadError(ctx context.Context, err error) error {
 		p.mu.Lock()
 		known := p.storeID
 		p.mu.Unlock()
+
 		b, idErr := p.cfg.Store.read(ctx, storeIDKey)
 		switch {
 		case known == "" || (idErr == nil && string(b) == known):
@@ -78,6 +82,7 @@ func (p *Proof) handleVerdict(_ context.Context, from string, payload []byte) ([
 	if len(payload) == 0 || payload[0] < verdictShared || payload[0] > verdictNotShared {
 		return nil, fmt.Errorf("filestore: %q is not a probe result", payload)
 	}
+
 	p.mu.Lock()
 	old := p.verdicts[from]
 	v := verdict{received: time.Now(), since: old.since, code: payload[0], reason: string(payload[1:])}
@@ -86,6 +91,7 @@ func (p *Proof) handleVerdict(_ context.Context, from string, payload []byte) ([
 	}
 	p.verdicts[from] = v
 	p.mu.Unlock()
+
 	if old.code != payload[0] {
 		if payload[0] == verdictNotShared {
 			p.cfg.Logger.Error("another member reports that this node has a different file store", "member", from, "err", string(payload[1:]))

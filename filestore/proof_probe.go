@@ -27,8 +27,8 @@ const (
 	responseStorageFault = 3 // the responder's storage is failing; followed by the error text
 )
 
-// A request on verdictTopic starts with one of these bytes, which are wire format. It tells the
-// receiver how it did in the sender's probes. The response is empty.
+// A request on verdictTopic starts with one of these bytes, which are wire format. It reports how
+// the receiver did in the sender's probes. The response is empty.
 const (
 	verdictShared    = 1 // the receiver read everything that the sender wrote
 	verdictStale     = 2 // the receiver still reads overwritten content, but may catch up
@@ -52,6 +52,7 @@ func (p *Proof) probePeers(ctx context.Context, due []string) error {
 		return err
 	}
 	defer p.removeProbe(ctx, fresh.key)
+
 	if p.reused.key == "" {
 		if p.reused, err = p.writeProbe(ctx, prefix+"live"); err != nil {
 			return err
@@ -77,6 +78,7 @@ func (p *Proof) probePeers(ctx context.Context, due []string) error {
 		p.forEachPeer(missing, func(id string) { p.probeNewKey(ctx, id, second, true) })
 	}
 
+	// Each peer has read the reused key before it is overwritten, so a cache shows as old content.
 	p.forEachPeer(due, func(id string) { p.primeCache(ctx, id) })
 	if p.reused, err = p.writeProbe(ctx, p.reused.key); err != nil {
 		return err
@@ -197,7 +199,7 @@ func (p *Proof) probeOverwrite(ctx context.Context, id string) {
 	}
 }
 
-// sendVerdict tells a peer the result of its probes. It sends nothing if they were inconclusive.
+// sendVerdict sends a peer the result of its probes. It sends nothing if they were inconclusive.
 func (p *Proof) sendVerdict(ctx context.Context, id string) {
 	p.mu.Lock()
 	peer := p.peers[id]
@@ -246,6 +248,7 @@ func (p *Proof) requestRead(ctx context.Context, id string, file probeFile) (mis
 		p.stats.Failures++
 		return false, fmt.Errorf("filestore: request to member %s failed: %w", id, err)
 	}
+
 	if len(response) == 1+len(file.sum) && response[0] == responseSum && bytes.Equal(response[1:], file.sum[:]) {
 		p.stats.Visible = time.Since(file.written)
 		return false, nil

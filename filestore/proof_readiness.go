@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/internal/health"
 )
 
+// remedyShared is the advice that comes with a failure for the wrong store.
 const remedyShared = "give every node the same shared directory or bucket, mounted and writable, and restart the one that differs"
 
 // Check returns nil if this node's storage works and every member that responds sees the same
@@ -25,6 +26,7 @@ const remedyShared = "give every node the same shared directory or bucket, mount
 func (p *Proof) Check(context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.life.Closed() {
 		return ErrClosed
 	}
@@ -32,6 +34,7 @@ func (p *Proof) Check(context.Context) error {
 	if p.wrongStore != nil || (fault == nil && !p.firstRoundDone) {
 		return health.Failure(cmp.Or(p.wrongStore, errNotProbed), remedyShared)
 	}
+
 	var warning error
 	for _, id := range slices.Sorted(maps.Keys(p.peers)) {
 		peer := p.peers[id]
@@ -46,6 +49,7 @@ func (p *Proof) Check(context.Context) error {
 			warning = health.Warning(peer.err, "see why that member does not respond")
 		}
 	}
+
 	return cmp.Or(fault, warning, p.cfg.Store.usage().Stalled)
 }
 
@@ -57,6 +61,7 @@ func (p *Proof) establishLocked() {
 	if p.established || p.wrongStore != nil {
 		return
 	}
+
 	confirmed := p.storeID != ""
 	stale := false
 	for id, peer := range p.peers {
@@ -66,6 +71,7 @@ func (p *Proof) establishLocked() {
 		confirmed = confirmed && p.verdicts[id].code == verdictShared
 		stale = stale || p.verdicts[id].code == verdictStale || !peer.staleSince.IsZero()
 	}
+
 	p.admitted, p.established = true, !stale && (confirmed || !p.passiveLocked())
 }
 
@@ -99,6 +105,7 @@ func (p *Proof) disagreementLocked(id string, peer *peerState) error {
 	if v := p.verdicts[id]; v.code == verdictNotShared {
 		return fmt.Errorf("%w: member %s says: %s", ErrNotShared, id, v.reason)
 	}
+
 	if p.storeID != "" && p.passiveLocked() && p.cfg.Cluster.Tag(id, establishedTag) != "" {
 		if other := p.cfg.Cluster.Tag(id, idTag); other != "" && other != p.storeID {
 			return fmt.Errorf("%w: this store has ID %s, member %s has ID %s", ErrNotShared, p.storeID, id, other)
@@ -118,17 +125,19 @@ func (p *Proof) atFaultLocked(id string) bool {
 	if p.cfg.Cluster.Tag(id, establishedTag) == "" {
 		return false
 	}
-	agreeing := 1
-	disagreeing := 0 // This node votes for itself.
+
+	agreeing := 1 // This node votes for itself.
+	disagreeing := 0
 	for other, peer := range p.peers {
 		switch {
-		case p.cfg.Cluster.Tag(other, establishedTag) == "":
+		case p.cfg.Cluster.Tag(other, establishedTag) == "": // It has no vote.
 		case p.disagreementLocked(other, peer) != nil:
 			disagreeing++
 		case peer.shared:
 			agreeing++
 		}
 	}
+
 	return disagreeing >= agreeing
 }
 

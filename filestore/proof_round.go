@@ -23,6 +23,7 @@ func (p *Proof) runRound(ctx context.Context) {
 	if alive == nil {
 		return
 	}
+
 	err := p.checkLocal(ctx, alive)
 	if ctx.Err() != nil { // A stop says nothing about the store.
 		return
@@ -36,6 +37,7 @@ func (p *Proof) runRound(ctx context.Context) {
 	p.storageErr = err
 	due := p.duePeersLocked(alive)
 	p.mu.Unlock()
+
 	if err == nil && len(due) > 0 && !p.cfg.Store.Capabilities().ReadOnly {
 		if err := p.probePeers(ctx, due); err != nil && ctx.Err() == nil {
 			p.mu.Lock()
@@ -44,6 +46,7 @@ func (p *Proof) runRound(ctx context.Context) {
 			p.mu.Unlock()
 		}
 	}
+
 	p.mu.Lock()
 	if ctx.Err() != nil {
 		p.mu.Unlock()
@@ -53,6 +56,7 @@ func (p *Proof) runRound(ctx context.Context) {
 	p.establishLocked()
 	established := p.established
 	p.mu.Unlock()
+
 	if established && !p.announced {
 		p.announce()
 	}
@@ -90,6 +94,7 @@ func (p *Proof) checkLocal(ctx context.Context, alive []string) error {
 	idDue := failing || time.Since(p.lastIDCheck) >= min(p.cfg.Interval/6, maxIDInterval)
 	writeDue := failing || time.Since(p.lastWriteCheck) >= p.cfg.Interval/3
 	p.mu.Unlock()
+
 	if idDue {
 		if err := p.trackIO(func() error { return p.checkStoreID(ctx, alive) }); err != nil {
 			return err
@@ -99,6 +104,7 @@ func (p *Proof) checkLocal(ctx context.Context, alive []string) error {
 		p.wrongStore = nil
 		p.mu.Unlock()
 	}
+
 	if writeDue {
 		if err := p.trackIO(func() error { return p.cfg.Store.checkStorage(ctx) }); err != nil {
 			return err
@@ -116,6 +122,7 @@ func (p *Proof) trackIO(call func() error) error {
 	p.mu.Lock()
 	p.ioStarted = time.Now()
 	p.mu.Unlock()
+
 	err := call()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -137,10 +144,12 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	p.mu.Lock()
 	known := p.storeID
 	p.mu.Unlock()
+
 	if _, ok := p.cfg.Cluster.(serving.ChangingStore); ok {
 		known = ""
 		alive = nil // The default store of package ha is no mount, so only probes judge it.
 	}
+
 	b, err := p.cfg.Store.read(ctx, storeIDKey)
 	if errors.Is(err, fs.ErrNotExist) {
 		for _, other := range alive {
@@ -160,6 +169,7 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	if err != nil {
 		return fmt.Errorf("the store's ID cannot be read: %w", err)
 	}
+
 	id := string(b)
 	if len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "" {
 		return fmt.Errorf("%w: the store's ID is %q: it was damaged", ErrNotShared, shorten(id))
@@ -167,9 +177,11 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	if known != "" && known != id && p.cfg.Store.Capabilities().IfAbsent {
 		return fmt.Errorf("%w: the store's ID was %s and is %s: it is another store than before", ErrNotShared, known, id)
 	}
+
 	p.mu.Lock()
 	p.storeID = id
 	p.mu.Unlock()
+
 	if p.cfg.Cluster.Tag(p.cfg.Cluster.ID(), idTag) == id {
 		return nil
 	}
@@ -182,11 +194,14 @@ func (p *Proof) createStoreID(ctx context.Context) ([]byte, error) {
 	id := newID()
 	opts := &PutOptions{Size: int64(len(id)), IfAbsent: true}
 	_, err := p.cfg.Store.driver.Put(ctx, storeIDKey, strings.NewReader(id), opts)
+
 	// Without IfAbsent, all members adopt the last ID written.
 	if errors.Is(err, errors.ErrUnsupported) {
 		opts.IfAbsent = false
 		_, err = p.cfg.Store.driver.Put(ctx, storeIDKey, strings.NewReader(id), opts)
 	}
+
+	// If another member was first, or the outcome of the write is unknown, the read decides.
 	if err != nil && !errors.Is(err, fs.ErrExist) && !errors.Is(err, outcome.ErrUnknown) {
 		return nil, err
 	}
@@ -202,12 +217,14 @@ func (p *Proof) duePeersLocked(alive []string) []string {
 			delete(p.peers, id)
 		}
 	}
+
 	// A verdict can arrive before its sender appears in alive, so it is kept for a while.
 	for id, v := range p.verdicts {
 		if !slices.Contains(alive, id) && time.Since(v.received) > p.timeouts.verdict {
 			delete(p.verdicts, id)
 		}
 	}
+
 	var due []string
 	for _, id := range alive {
 		if id == p.cfg.Cluster.ID() {
@@ -218,6 +235,10 @@ func (p *Proof) duePeersLocked(alive []string) []string {
 			peer = &peerState{firstSeen: time.Now()}
 			p.peers[id] = peer
 		}
+
+		// The backoff is retryInterval after the first failure, and doubles with each further one.
+		// While the probes are inconclusive, it stays short, so that the warning ends soon after
+		// the outage does.
 		interval, retains := p.cfg.Interval, p.cfg.Store.Capabilities().RetainsProbes
 		if !peer.shared {
 			interval = min(interval, maxRetryInterval, (retryInterval<<min(peer.failures, 8))/2)
@@ -227,6 +248,7 @@ func (p *Proof) duePeersLocked(alive []string) []string {
 		} else if retains {
 			interval = retainedInterval
 		}
+
 		if peer.probeNow || time.Since(peer.lastProbe) >= interval {
 			peer.probeNow = false
 			due = append(due, id)

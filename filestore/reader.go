@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// A download fails after resumeAttempts that bring no byte. No attempt follows one that ends
-	// after resumeTimeout, because drivers have retries and timeouts of their own.
+	// A download fails after resumeAttempts attempts to resume it that bring no byte. No attempt
+	// starts later than resumeTimeout after the first, because drivers have retries and timeouts of
+	// their own.
 	resumeAttempts = 5
 	resumeTimeout  = 5 * time.Second
 	resumeBackoff  = 40 * time.Millisecond
@@ -56,6 +57,7 @@ func openReader(ctx context.Context, d Driver, key string, opts *GetOptions, cou
 	if err != nil {
 		return nil, Object{}, err
 	}
+
 	r := &reader{
 		ctx:     ctx,
 		driver:  d,
@@ -91,6 +93,7 @@ func (r *reader) Read(b []byte) (int, error) {
 		if r.err != nil {
 			return 0, r.err
 		}
+
 		n, err := r.body.Read(b)
 		r.advance(int64(n))
 		if err == nil || err == io.EOF {
@@ -99,9 +102,14 @@ func (r *reader) Read(b []byte) (int, error) {
 		if final, ok := errors.AsType[transfer.FinalError](err); ok {
 			return n, final.Err
 		}
+
+		// A download cannot be resumed without a version to compare, and a new request does not
+		// help if the range is complete, the version is gone or the content is damaged.
 		if r.version == "" || r.pos >= r.end || errors.Is(err, ErrPrecondition) || errors.Is(err, ErrCorrupt) {
 			return n, err
 		}
+
+		// The bytes that came with the error are returned first. The next Read then resumes.
 		r.cut = err
 		if n > 0 {
 			return n, nil
@@ -109,6 +117,7 @@ func (r *reader) Read(b []byte) (int, error) {
 	}
 }
 
+// advance records that n bytes have arrived, which renews the attempts to resume.
 func (r *reader) advance(n int64) {
 	if n > 0 {
 		r.pos += n
@@ -122,11 +131,14 @@ func (r *reader) resume(cause error) error {
 	if r.attempts == 0 {
 		r.cutAt = time.Now()
 	}
+
 	failure := cause
+	// Each attempt first closes the failed body. replace returns false if Close has been called.
 	for r.attempts < resumeAttempts && time.Since(r.cutAt) < resumeTimeout && r.replace(failedBody{}) {
 		if err := backoff.Sleep(r.ctx, backoff.Delay(r.attempts, resumeBackoff, time.Second)); err != nil {
 			return err
 		}
+
 		r.attempts++
 		body, changed, err := r.requestRest()
 		switch {
@@ -173,6 +185,7 @@ func (r *reader) replace(next io.ReadCloser) bool {
 		r.body = next
 	}
 	r.mu.Unlock()
+
 	if !closed {
 		_ = old.Close() // The old stream has failed already.
 	}
@@ -185,6 +198,7 @@ type failedBody struct{}
 func (failedBody) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 func (failedBody) Close() error             { return nil }
 
+// changedError returns the error for a read whose version of the object is no longer available.
 func changedError(key string) error {
 	return fmt.Errorf("filestore: read %q: %w: it changed while it was read", key, ErrPrecondition)
 }
@@ -218,6 +232,7 @@ func (r *reader) moveTo(offset int64) bool {
 	return true
 }
 
+// copyBuffers holds the buffers for copying content that cannot be sent with sendfile.
 var copyBuffers = sync.Pool{New: func() any { return new([256 << 10]byte) }}
 
 // WriteTo makes io.Copy use sendfile or a large buffer.
@@ -229,8 +244,11 @@ func (r *reader) writeTo(w io.Writer, limit int64) (int64, error) {
 	if err != nil || sent == limit {
 		return sent, err
 	}
+
 	buf := copyBuffers.Get().(*[256 << 10]byte)
 	defer copyBuffers.Put(buf)
+
+	// The struct hides any ReadFrom method of w, which would not use buf.
 	n, err := io.CopyBuffer(struct{ io.Writer }{w}, io.LimitReader(r, limit-sent), buf[:])
 	return sent + n, err
 }
@@ -238,11 +256,13 @@ func (r *reader) writeTo(w io.Writer, limit int64) (int64, error) {
 // send writes as many of limit bytes to w as the driver can send without Read.
 func (r *reader) send(w io.Writer, limit int64) (sent int64, err error) {
 	sender, canSend := r.body.(transfer.Sender)
+
 	to, canReceive := w.(io.ReaderFrom)
 	for canSend && canReceive && r.cut == nil && sent < limit && r.pos < r.end && r.ctx.Err() == nil {
 		n, err := sender.Send(to, min(limit-sent, r.end-r.pos, sendChunk))
 		r.advance(n)
 		sent += n
+
 		if err != nil && err != errors.ErrUnsupported {
 			return sent, err
 		}

@@ -28,6 +28,7 @@ func (s *Store) RemovePrefix(ctx context.Context, dir string) (int, error) {
 	if err := s.beginWrite(ctx, "remove", dir); err != nil {
 		return 0, err
 	}
+
 	r := removal{s: s, prefix: dir + "/", omitted: omissions{}}
 	for {
 		if err := r.pass(ctx); err != nil {
@@ -37,6 +38,7 @@ func (s *Store) RemovePrefix(ctx context.Context, dir string) (int, error) {
 			break
 		}
 	}
+
 	if len(r.omitted) > 0 {
 		return r.removed, r.omitted.err("remove", dir)
 	}
@@ -53,6 +55,7 @@ type removal struct {
 	removed int
 }
 
+// deletion is one version of an object that RemovePrefix tries to delete.
 type deletion struct {
 	Object
 	attempts int
@@ -66,6 +69,7 @@ func (r *removal) pass(ctx context.Context) error {
 	takeNew := previous == nil || len(previous) >= removeBatch
 	r.tried = map[string]*deletion{}
 	var batch []*deletion
+
 	for o, err := range r.s.List(ctx, r.prefix, "") {
 		if err != nil {
 			if err := r.omitted.merge(err); err != nil {
@@ -73,6 +77,9 @@ func (r *removal) pass(ctx context.Context) error {
 			}
 			break
 		}
+
+		// An object that has been put again since the previous pass starts afresh. One that is
+		// listed unchanged was not deleted, whatever the storage responded, so it no longer counts.
 		d := previous[o.Key]
 		if d == nil || d.Version != o.Version || !d.Modified.Equal(o.Modified) {
 			d = &deletion{Object: o}
@@ -81,6 +88,7 @@ func (r *removal) pass(ctx context.Context) error {
 			d.counted = false
 			r.removed--
 		}
+
 		switch {
 		case r.omitted[o.Key] != nil:
 		case d.attempts == removeAttempts:
@@ -92,6 +100,7 @@ func (r *removal) pass(ctx context.Context) error {
 				batch = nil
 			}
 		}
+
 		if err != nil {
 			return err
 		}
@@ -99,6 +108,8 @@ func (r *removal) pass(ctx context.Context) error {
 	return r.delete(ctx, batch)
 }
 
+// isBelow reports whether one of the folders of key has the name of a deleted object. The server
+// may have hidden key until then; see Capabilities.HidesKeys.
 func isBelow(deleted map[string]*deletion, key string) bool {
 	for dir := path.Dir(key); dir != "."; dir = path.Dir(dir) {
 		if deleted[dir] != nil {
@@ -108,30 +119,36 @@ func isBelow(deleted map[string]*deletion, key string) bool {
 	return false
 }
 
+// delete deletes a batch, with one call if the driver can, and records the result for each object.
 func (r *removal) delete(ctx context.Context, batch []*deletion) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	keys := make([]string, len(batch))
 	for i, d := range batch {
 		keys[i] = d.Key
 	}
+
 	failed, err := TryDeleteBatch(ctx, r.s.driver, keys)
 	oneByOne := errors.Is(err, errors.ErrUnsupported)
 	if err != nil && !oneByOne {
 		return r.s.end("remove", strings.TrimSuffix(r.prefix, "/"), err)
 	}
+
 	for _, d := range batch {
 		d.attempts++
 		if len(r.tried) < maxFailures {
 			r.tried[d.Key] = d
 		}
+
 		if oneByOne {
 			err = r.s.Delete(ctx, d.Key)
 		} else {
 			r.s.deletes.Add(1)
 			err = r.s.end("delete", d.Key, failed[d.Key])
 		}
+
 		if err == nil {
 			d.counted = true
 			r.removed++

@@ -28,6 +28,7 @@ type source struct {
 	rest    []byte // the unread bytes of current
 }
 
+// chunk is the result of one Read of the caller's reader.
 type chunk struct {
 	buf *[sourceBuffer]byte
 	n   int
@@ -41,10 +42,12 @@ func newSource(ctx context.Context, r io.Reader) (io.Reader, func()) {
 	case *bytes.Reader, *bytes.Buffer, *strings.Reader: // These never block.
 		return ctxReader{ctx, r}, func() {}
 	}
+
 	r = &progressReader{r}
-	if ctx.Done() == nil {
+	if ctx.Done() == nil { // The context never ends, so nothing has to interrupt a Read.
 		return r, func() {}
 	}
+
 	s := &source{ctx: ctx, full: make(chan chunk, 1), free: make(chan *[sourceBuffer]byte, 2), stop: make(chan struct{}), done: make(chan struct{})}
 	s.free <- sourceBuffers.Get().(*[sourceBuffer]byte)
 	s.free <- sourceBuffers.Get().(*[sourceBuffer]byte)
@@ -52,6 +55,8 @@ func newSource(ctx context.Context, r io.Reader) (io.Reader, func()) {
 	return s, s.close
 }
 
+// pump fills free buffers from r and passes them to Read, until r fails or ends, or close is
+// called.
 func (s *source) pump(r io.Reader) {
 	defer close(s.done)
 	for {
@@ -61,6 +66,7 @@ func (s *source) pump(r io.Reader) {
 		case <-s.stop:
 			return
 		}
+
 		c.n, c.err = r.Read(c.buf[:])
 		select {
 		case s.full <- c:
@@ -81,6 +87,7 @@ func (s *source) Read(b []byte) (int, error) {
 		if s.current.err != nil {
 			return 0, s.current.err
 		}
+
 		if s.current.buf != nil {
 			s.free <- s.current.buf
 			s.current.buf = nil
@@ -92,24 +99,27 @@ func (s *source) Read(b []byte) (int, error) {
 			return 0, s.ctx.Err()
 		}
 	}
+
 	n := copy(b, s.rest)
 	s.rest = s.rest[n:]
 	return n, nil
 }
 
-// close stops pump and waits for it, so that the caller may use its reader again, and then recycles
-// the buffers. If the context has ended it does neither of the last two, and one Read may still be
-// in flight.
+// close stops pump, waits for it so that the caller may use its reader again, and recycles the
+// buffers. Once the context has ended, it neither waits nor recycles, because one Read of the
+// caller's reader may still be in flight.
 func (s *source) close() {
 	close(s.stop)
 	select {
 	case <-s.done:
 	case <-s.ctx.Done():
 	}
+
 	if s.ctx.Err() != nil {
 		return
 	}
 	s.wg.Wait()
+
 	if s.current.buf != nil {
 		sourceBuffers.Put(s.current.buf)
 	}
@@ -159,6 +169,7 @@ func (r ctxReader) WriteTo(w io.Writer) (int64, error) {
 	if r.ctx.Err() != nil {
 		return 0, r.ctx.Err()
 	}
+
 	if _, isString := r.r.(*strings.Reader); isString { // Its WriteTo would copy the whole string.
 		return io.Copy(w, struct{ io.Reader }{r})
 	}

@@ -25,6 +25,7 @@ type Store struct {
 	closed   atomic.Bool
 	checked  atomic.Pointer[time.Time] // when Check last wrote successfully
 	proof    atomic.Pointer[Proof]     // the one that is running on this store
+
 	puts, gets, stats, deletes, lists, appends, copies,
 	failures, bytesIn, bytesOut,
 	putTime, getTime atomic.Int64
@@ -72,15 +73,19 @@ func (s *Store) beginCreate(ctx context.Context, op, key string) error {
 	return nil
 }
 
-// end counts and wraps the error of a driver.
+// end adds the operation and the key to the error of a driver. It counts the error as a failure
+// unless it is an ordinary result: a missing object or a condition that does not hold.
 func (s *Store) end(op, key string, err error) error {
 	if err == nil {
 		return nil
 	}
+
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) && !errors.Is(err, ErrPrecondition) {
 		s.failures.Add(1)
 		s.recent.add(op, key, err)
 	}
+
+	// The key of a listing is a prefix, which need not be a valid key.
 	if op != "list" {
 		err = wrapInvalidKey(key, err)
 	}
@@ -141,10 +146,12 @@ func (s *Store) Get(ctx context.Context, key string, opts *GetOptions) (io.ReadC
 	return r, o, nil
 }
 
+// get is Get with the concrete type of the reader, which File needs.
 func (s *Store) get(ctx context.Context, key string, opts *GetOptions) (*reader, Object, error) {
 	if err := s.begin(ctx, "get", key); err != nil {
 		return nil, Object{}, err
 	}
+
 	if opts == nil {
 		opts = &GetOptions{}
 	}
@@ -154,6 +161,7 @@ func (s *Store) get(ctx context.Context, key string, opts *GetOptions) (*reader,
 	if opts.Length >= math.MaxInt64-opts.Offset { // The end of the range would overflow.
 		opts = &GetOptions{Offset: opts.Offset}
 	}
+
 	s.gets.Add(1)
 	began := time.Now()
 	r, o, err := openReader(ctx, s.driver, key, opts, &s.bytesOut)
@@ -161,7 +169,8 @@ func (s *Store) get(ctx context.Context, key string, opts *GetOptions) (*reader,
 	return r, o, s.end("get", key, err)
 }
 
-// isRemote reports whether the driver sends requests over the network.
+// isRemote reports whether the driver sends requests over the network. Only such a driver names a
+// Capabilities.Checksum.
 func (s *Store) isRemote() bool { return s.driver.Capabilities().Checksum != "" }
 
 // Stat returns the attributes of an object, or fs.ErrNotExist.
@@ -202,19 +211,24 @@ func (s *Store) Check(ctx context.Context) error {
 	return cmp.Or(s.checkStorage(connbudget.Housekeeping(ctx)), s.usage().Warning)
 }
 
+// checkStorage writes, reads and deletes a small object, and then calls checkReadable. A storage
+// that retains deleted probes is written at most once in retainedInterval.
 func (s *Store) checkStorage(ctx context.Context) error {
 	if s.closed.Load() {
 		return ErrClosed
 	}
+
 	c, last := s.driver.Capabilities(), s.checked.Load()
 	if c.ReadOnly || (c.RetainsProbes && last != nil && time.Since(*last) < retainedInterval) {
 		return s.checkReadable(ctx)
 	}
+
 	key := Reserved + "check/" + newID()
 	want := newID()
 	if _, err := s.driver.Put(ctx, key, strings.NewReader(want), &PutOptions{Size: int64(len(want))}); err != nil {
 		return storageFault(fmt.Errorf("the store cannot be written: %w", err))
 	}
+
 	got, err := s.read(ctx, key)
 	if err == nil && string(got) != want {
 		err = errors.New("the content read differs from the content written")
@@ -225,6 +239,7 @@ func (s *Store) checkStorage(ctx context.Context) error {
 	if err != nil {
 		return storageFault(fmt.Errorf("the store cannot be read back: %w", err))
 	}
+
 	s.checked.Store(new(time.Now()))
 	return s.checkReadable(ctx)
 }

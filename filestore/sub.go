@@ -24,6 +24,7 @@ func (s *Store) Sub(dir string) (*Store, error) {
 	if err := cmp.Or(CheckKey(dir), s.checkPrefix(dir+"/")); err != nil {
 		return nil, fmt.Errorf("filestore: sub: %w", err)
 	}
+
 	view := New(&sub{d: s.driver, dir: dir + "/"})
 	view.location = &location{s.location.driver, s.location.dir + dir + "/"}
 	return view, nil
@@ -35,7 +36,8 @@ type sub struct {
 	dir string
 }
 
-// outer converts a key of the view to the key in the underlying driver.
+// outer converts a key of the view to the key in the underlying driver. The view's own objects go
+// below Reserved of that driver, so that they do not show in its listings.
 func (s *sub) outer(key string) (string, error) {
 	if rest, ok := strings.CutPrefix(key, Reserved); ok {
 		return Reserved + "sub/" + s.dir + rest, nil
@@ -46,6 +48,7 @@ func (s *sub) outer(key string) (string, error) {
 	return s.dir + key, nil
 }
 
+// inner converts the key of an object of the underlying driver to its key in the view.
 func (s *sub) inner(o Object) Object {
 	if rest, ok := strings.CutPrefix(o.Key, Reserved+"sub/"+s.dir); ok {
 		o.Key = Reserved + rest
@@ -99,6 +102,7 @@ func (s *sub) DeleteBatch(ctx context.Context, keys []string) (map[string]error,
 	return s.innerNames(failed), err
 }
 
+// innerNames converts the names of failed files to those in the view.
 func (s *sub) innerNames(outer map[string]error) map[string]error {
 	inner := make(map[string]error, len(outer))
 	for name, cause := range outer {
@@ -125,12 +129,14 @@ func (s *sub) ListAfter(ctx context.Context, prefix, delimiter, after string) it
 	if after != "" {
 		after = s.dir + after
 	}
+
 	return func(yield func(Object, error) bool) {
 		prefix, err := s.outer(prefix)
 		if err != nil {
 			yield(Object{}, err)
 			return
 		}
+
 		for o, err := range TryListAfter(ctx, s.d, prefix, delimiter, after) {
 			if outer, ok := errors.AsType[*OmittedError](err); ok {
 				err = &OmittedError{Files: s.innerNames(outer.Files)}

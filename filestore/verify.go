@@ -19,6 +19,7 @@ func Verify(ctx context.Context, s *Store, opts *CopyOptions) (CopyProgress, err
 	if opts == nil {
 		opts = &CopyOptions{}
 	}
+
 	c := &copyJob{from: s, opts: *opts, began: time.Now(), verify: true}
 	if err := c.check(); err != nil {
 		return CopyProgress{}, fmt.Errorf("filestore: verify: %w", err)
@@ -26,6 +27,7 @@ func Verify(ctx context.Context, s *Store, opts *CopyOptions) (CopyProgress, err
 	return c.run(ctx)
 }
 
+// verb returns the name of the call for error messages.
 func (c *copyJob) verb() string {
 	if c.verify {
 		return "verify"
@@ -41,6 +43,7 @@ func (c *copyJob) verifyObject(ctx context.Context, key string, sink io.Writer) 
 		return false, err
 	}
 	defer r.Close()
+
 	_, err = io.Copy(sink, newCheckedReader(r, o))
 	return err == nil && o.expectedSHA256() != nil, err
 }

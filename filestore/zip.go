@@ -38,10 +38,12 @@ func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptio
 		}
 		prefix = dir + "/"
 	}
+
 	method := zip.Deflate
 	if opts != nil && opts.NoCompression {
 		method = zip.Store
 	}
+
 	z := zip.NewWriter(w)
 	omitted := omissions{}
 	for o, err := range s.List(ctx, prefix, "") {
@@ -51,6 +53,7 @@ func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptio
 			}
 			break
 		}
+
 		r, header, err := s.openEntry(ctx, prefix, o.Key)
 		if err != nil {
 			err = omitted.fail(ctx, s, o.Key, err)
@@ -62,6 +65,7 @@ func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptio
 			return fmt.Errorf("filestore: zip %q: %w", dir, err)
 		}
 	}
+
 	var err error
 	if len(omitted) > 0 {
 		err = z.SetComment(fmt.Sprintf("This archive is incomplete. Files omitted: %d.", len(omitted)))
@@ -72,6 +76,7 @@ func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptio
 	return omitted.err("zip", dir)
 }
 
+// entryEscaper encodes a name that would lead out of the folder of extraction on Windows.
 var entryEscaper = strings.NewReplacer(`\`, "%5C", ":", "%3A", " ", "%20", "%", "%25")
 
 // openEntry opens a listed file and chooses its name in the archive.
@@ -80,7 +85,9 @@ func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadClose
 	if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
 		return nil, nil, CheckKey(key) // Extractors drop such bytes, which can leave "..".
 	}
-	if climbs(name) || strings.Trim(name, `\`) != name || strings.IndexByte(name, ':') == 1 {
+
+	// On Windows, a backslash separates folders, and a colon in second place names a drive.
+	if hasParentSegment(name) || strings.Trim(name, `\`) != name || strings.IndexByte(name, ':') == 1 {
 		name = entryEscaper.Replace(name)
 		if taken, err := s.Exists(ctx, prefix+name); taken {
 			return nil, nil, fmt.Errorf("its encoded name %q is that of another object: rename it", name)
@@ -88,6 +95,7 @@ func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadClose
 			return nil, nil, err
 		}
 	}
+
 	r, o, err := s.getChecked(ctx, key)
 	if err == nil && o.RecordedSHA256 != nil { // An entry cannot be taken back, so check it first.
 		_, err = io.Copy(io.Discard, r)

@@ -27,19 +27,21 @@ const (
 	spareSuffix = ".spare"
 )
 
-// sparePath returns the path of the file that holds a beginning of the content fi of key.
+// sparePath returns the path of the spare of the file fi of key. The spare holds a beginning of
+// that file's content.
 func sparePath(key string, fi fs.FileInfo) string {
 	return path.Join(tempDir, path.Base(metaPath(key, fi))+spareSuffix)
 }
 
-// keepsSpares is false on a network file system, where another machine's cache could go on
-// resolving the key to the spare.
-func (d *volume) keepsSpares() bool { return d.local && d.links.Load() == linksWork }
+// keepsSpares reports whether Append keeps spares, which takes hard links. It is false on a network
+// file system, where another machine's cache could go on resolving the key to the spare.
+func (v *volume) keepsSpares() bool { return v.local && v.links.Load() == linksWork }
 
 // mayBeSpare reports whether a file may have become a spare and grown between its open and its stat.
 // fi then includes uncommitted bytes, so the caller must check that the key has that version.
-func (d *volume) mayBeSpare(fi fs.FileInfo) bool { return d.local && fi.Size() >= minSpare }
+func (v *volume) mayBeSpare(fi fs.FileInfo) bool { return v.local && fi.Size() >= minSpare }
 
+// Append stages the old content followed by that of r, and commits it like a Put.
 func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
 	opts = cmp.Or(opts, &filestore.AppendOptions{})
 
@@ -52,15 +54,19 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		if size := old.info.Size(); opts.At != 0 && opts.At != size {
 			return fmt.Errorf("%w: it has %d bytes, not %d", filestore.ErrPrecondition, size, opts.At)
 		}
+
 		h, err := resumeHash(old)
 		if err != nil {
 			return err
 		}
+
+		// The new record keeps the attributes, but gets a new time and checksum.
 		st.meta = old.meta
 		st.extends = old.info
 		st.meta.Key = key
 		st.meta.Modified = 0
 		st.meta.Recorded = nil
+
 		if err := st.copyFrom(old); err != nil {
 			return err
 		}
@@ -77,13 +83,15 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 func resumeHash(o opened) (hash.Hash, error) {
 	h := sha256.New()
 	err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(o.meta.HashState)
-	if err == nil && bytes.Equal(h.Sum(nil), o.meta.SHA256) {
+	if err == nil && bytes.Equal(h.Sum(nil), o.meta.SHA256) { // An Append has saved its state.
 		return h, nil
 	}
+
 	h.Reset()
 	if _, err := io.Copy(h, io.NewSectionReader(o.file, 0, o.info.Size())); err != nil {
 		return nil, err
 	}
+
 	if want := o.meta.lastSum(); want != nil && !bytes.Equal(h.Sum(nil), want) {
 		return nil, fmt.Errorf("%w: restore the file, or store it again if it was changed on purpose",
 			filestore.ErrCorrupt)
@@ -99,6 +107,8 @@ func (st *staged) copyFrom(old opened) error {
 			return err
 		}
 	}
+
+	// A spare has a beginning of the content already, so only the rest is copied.
 	have, err := st.file.Seek(0, io.SeekEnd)
 	if err == nil {
 		_, err = old.file.Seek(have, io.SeekStart)
@@ -106,39 +116,46 @@ func (st *staged) copyFrom(old opened) error {
 	if err == nil {
 		_, err = io.CopyN(st.file, old.file, old.info.Size()-have)
 	}
+
 	if err == io.EOF || isStale(err) {
 		return errors.Join(errReplaced, err)
 	}
 	return err
 }
 
+// errReplaced is the error of an Append that could not read the old content to its end.
 var errReplaced = fmt.Errorf("%w: it was replaced during the append", filestore.ErrPrecondition)
 
 // claimSpare makes the spare the staged file. Of concurrent callers, only one can rename it.
 func (st *staged) claimSpare() bool {
-	d, name := st.vol, newTempName()
-	if !d.keepsSpares() || d.root.Rename(sparePath(st.meta.Key, st.extends), name) != nil {
+	v, name := st.vol, newTempName()
+	if !v.keepsSpares() || v.root.Rename(sparePath(st.meta.Key, st.extends), name) != nil {
 		return false
 	}
+
 	// Another link may belong to a backup made with cp -l, which must not change.
-	if fi, err := d.root.Lstat(name); err == nil && linkCount(fi) == 1 && fi.Size() <= st.extends.Size() {
-		if f, err := d.root.OpenFile(name, os.O_WRONLY, 0); err == nil {
+	if fi, err := v.root.Lstat(name); err == nil && linkCount(fi) == 1 && fi.Size() <= st.extends.Size() {
+		if f, err := v.root.OpenFile(name, os.O_WRONLY, 0); err == nil {
 			st.meta.Source = name
 			st.file = f
 			return true
 		}
 	}
-	d.removeTemp(name)
+
+	v.removeTemp(name)
 	return false
 }
 
-// keepSpare keeps the file that the staged one extends, if the key still has that file.
+// keepSpare keeps the file that the staged one extends as its spare, if the key still has that
+// file.
 func (st *staged) keepSpare() {
-	d, name := st.vol, sparePath(st.meta.Key, st.info)
-	if !d.keepsSpares() || st.extends.Size() < minSpare || d.root.Link(st.meta.Key, name) != nil {
+	v, name := st.vol, sparePath(st.meta.Key, st.info)
+	if !v.keepsSpares() || st.extends.Size() < minSpare || v.root.Link(st.meta.Key, name) != nil {
 		return
 	}
-	if fi, err := d.root.Lstat(name); err != nil || version(fi) != version(st.extends) {
-		d.removeTemp(name)
+
+	// The link was made by name, so it may lead to the file of a concurrent write.
+	if fi, err := v.root.Lstat(name); err != nil || version(fi) != version(st.extends) {
+		v.removeTemp(name)
 	}
 }

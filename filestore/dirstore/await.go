@@ -17,6 +17,7 @@ func await[T any](ctx context.Context, grace time.Duration, do func() (T, error)
 	if ctx.Done() == nil {
 		return do()
 	}
+
 	type result struct {
 		value T
 		err   error
@@ -27,11 +28,13 @@ func await[T any](ctx context.Context, grace time.Duration, do func() (T, error)
 		v, err := do()
 		done <- result{v, err}
 	})
+
 	select {
 	case r := <-done:
 		return r.value, r.err
 	case <-ctx.Done():
 	}
+
 	if grace > 0 {
 		timer := time.NewTimer(grace)
 		defer timer.Stop()
@@ -41,6 +44,7 @@ func await[T any](ctx context.Context, grace time.Duration, do func() (T, error)
 		case <-timer.C:
 		}
 	}
+
 	if onLate != nil {
 		wg.Go(func() { onLate((<-done).value) })
 	}

@@ -13,12 +13,13 @@ import (
 // resolveCached is RESOLVE_CACHED, which makes openat2 fail if any part of the path is not cached.
 const resolveCached = 0x20
 
+// zfsMagic identifies ZFS in the result of statfs.
 const zfsMagic = 0x2fc12fc1
 
-// detectLocal finds the type of the file system and sets d.local and d.memory. It sets d.top if the
+// detectLocal finds the type of the file system and sets v.local and v.memory. It sets v.top if the
 // file system can open cached files without blocking.
-func (d *volume) detectLocal() error {
-	top, err := d.root.Open(".")
+func (v *volume) detectLocal() error {
+	top, err := v.root.Open(".")
 	if err != nil {
 		return err
 	}
@@ -26,47 +27,52 @@ func (d *volume) detectLocal() error {
 	if err != nil {
 		return errors.Join(err, top.Close())
 	}
+
 	var st unix.Statfs_t
 	controlErr := conn.Control(func(fd uintptr) { err = unix.Fstatfs(int(fd), &st) })
 	if err = errors.Join(controlErr, err); err != nil {
 		return errors.Join(err, top.Close())
 	}
+
 	switch uint32(st.Type) { // The field is an int32 on 32-bit systems, where some of these are negative.
 	case unix.TMPFS_MAGIC:
-		d.memory = true
+		v.memory = true
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC:
 	case unix.OVERLAYFS_SUPER_MAGIC, zfsMagic:
-		d.local = true
+		v.local = true
 		return top.Close()
 	default:
 		return top.Close()
 	}
-	d.local = true
-	d.top = top
-	d.topConn = conn
+
+	v.local = true
+	v.top = top
+	v.topConn = conn
 	return nil
 }
 
 // tryOpen opens a regular file without blocking. It returns errWouldBlock unless the file system is
 // local and the whole path is cached and has no symbolic link or mount point.
-func (d *volume) tryOpen(name string) (*os.File, fs.FileInfo, error) {
-	if d.top == nil {
+func (v *volume) tryOpen(name string) (*os.File, fs.FileInfo, error) {
+	if v.top == nil {
 		return nil, nil, errWouldBlock
 	}
+
 	var fd int
 	var err error
-	closed := d.topConn.Control(func(top uintptr) {
+	controlErr := v.topConn.Control(func(top uintptr) {
 		fd, err = unix.Openat2(int(top), name, &unix.OpenHow{
 			Flags:   unix.O_RDONLY | unix.O_NONBLOCK | unix.O_CLOEXEC,
 			Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_SYMLINKS | resolveCached,
 		})
 	})
 	switch {
-	case closed == nil && err == unix.ENOENT:
+	case controlErr == nil && err == unix.ENOENT:
 		return nil, nil, fs.ErrNotExist
-	case closed != nil || err != nil:
+	case controlErr != nil || err != nil:
 		return nil, nil, errWouldBlock
 	}
+
 	f := os.NewFile(uintptr(fd), name)
 	fi, err := statOpened(f)
 	if err == nil && !fi.Mode().IsRegular() {
@@ -84,17 +90,19 @@ func tryRead(conn syscall.RawConn, b []byte, offset int64, memory bool) (n int, 
 	if conn == nil {
 		return 0, errWouldBlock
 	}
+
 	flags := unix.RWF_NOWAIT
-	if memory {
+	if memory { // The content of tmpfs is always in memory.
 		flags = 0
 	}
-	closed := conn.Read(func(fd uintptr) bool {
+
+	connErr := conn.Read(func(fd uintptr) bool {
 		n, err = unix.Preadv2(int(fd), [][]byte{b}, offset, flags)
 		return true
 	})
 	switch {
-	case closed != nil:
-		return 0, closed
+	case connErr != nil:
+		return 0, connErr
 	case err == nil:
 		return n, nil
 	case err == unix.EAGAIN || err == unix.EINTR:

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-func (d *volume) detectLocal() error { return nil }
+func (v *volume) detectLocal() error { return nil }
 
-func (d *volume) tryOpen(string) (*os.File, fs.FileInfo, error) { return nil, nil, errWouldBlock }
+func (v *volume) tryOpen(string) (*os.File, fs.FileInfo, error) { return nil, nil, errWouldBlock }
 
 func tryRead(syscall.RawConn, []byte, int64, bool) (int, error) { return 0, errWouldBlock }
 

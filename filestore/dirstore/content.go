@@ -46,14 +46,15 @@ type fileReader struct {
 }
 
 // newFileReader returns a reader for the range of f that opts selects. The reader owns f.
-func (d *volume) newFileReader(ctx context.Context, f *os.File, fi fs.FileInfo, cached bool, opts *filestore.GetOptions) *fileReader {
+func (v *volume) newFileReader(ctx context.Context, f *os.File, fi fs.FileInfo, cached bool, opts *filestore.GetOptions) *fileReader {
 	n := max(fi.Size()-opts.Offset, 0)
 	if opts.Length > 0 {
 		n = min(n, opts.Length)
 	}
-	memory := d.memory && device(fi) == device(d.info)
+
+	memory := v.memory && device(fi) == device(v.info)
 	c := &fileReader{ctx: ctx, f: f, memory: memory, cached: cached, start: opts.Offset, pos: opts.Offset, end: opts.Offset + n}
-	c.local = d.local && device(fi) == device(d.info)
+	c.local = v.local && device(fi) == device(v.info)
 	c.conn, _ = f.SyscallConn() // After an error, conn is nil and all reads take the slow path.
 	return c
 }
@@ -63,29 +64,33 @@ func (c *fileReader) Read(b []byte) (int, error) {
 		c.release()
 		return 0, io.EOF
 	}
+
 	b = b[:min(int64(len(b)), c.end-c.pos)]
 	if len(b) == 0 {
 		return 0, nil
 	}
+
 	if len(c.rest) == 0 && c.sequential && len(b) < smallRead {
 		c.tryReadAhead()
 	}
 	c.sequential = true
+
 	if len(c.rest) == 0 {
 		n, err := tryRead(c.conn, b, c.pos, c.memory)
 		if !errors.Is(err, errWouldBlock) {
 			return c.advance(n, err)
 		}
-		if errors.Is(err, errors.ErrUnsupported) {
+		if errors.Is(err, errors.ErrUnsupported) { // Later reads need not try again.
 			c.conn = nil
 		}
-		if c.ctx.Done() == nil {
+		if c.ctx.Done() == nil { // The context never ends, so the read may block the caller.
 			return c.advance(c.f.ReadAt(b, c.pos))
 		}
 		if err := c.fetch(); err != nil {
 			return 0, err
 		}
 	}
+
 	n := copy(b, c.rest)
 	c.rest = c.rest[n:]
 	c.pos += int64(n)
@@ -110,6 +115,7 @@ func (c *fileReader) Send(w io.ReaderFrom, n int64) (int64, error) {
 	if !c.local {
 		return 0, errors.ErrUnsupported
 	}
+
 	if _, err := c.f.Seek(c.pos, io.SeekStart); err != nil {
 		return 0, errors.ErrUnsupported
 	}
@@ -140,15 +146,18 @@ func (c *fileReader) fetch() error {
 	f := c.f
 	at := c.pos
 	want := min(c.end-c.pos, readBufferSize)
+
 	type fetched struct {
 		piece *[readBufferSize]byte
 		n     int
 	}
+
 	got, err := await(c.ctx, 0, func() (fetched, error) {
 		p := readBuffers.Get().(*[readBufferSize]byte)
 		n, err := f.ReadAt(p[:want], at)
 		return fetched{p, n}, err
 	}, func(late fetched) { readBuffers.Put(late.piece) })
+
 	if got.piece == nil {
 		return err
 	}
@@ -161,6 +170,7 @@ func (c *fileReader) fetch() error {
 	return nil
 }
 
+// release returns buf to the pool.
 func (c *fileReader) release() {
 	if c.buf != nil {
 		readBuffers.Put(c.buf)
@@ -193,6 +203,7 @@ func (c *fileReader) Close() error {
 	if c.cached && isLinked(c.conn) { // Closing a deleted file frees its blocks, which can block.
 		return c.f.Close()
 	}
+
 	_, err := await(c.ctx, cancelGrace, func() (struct{}, error) { return struct{}{}, c.f.Close() }, nil)
 	if err != nil && err == c.ctx.Err() {
 		return nil // The file is closed in the background when the storage recovers.

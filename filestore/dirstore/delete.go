@@ -25,6 +25,7 @@ func (d *driver) DeleteBatch(ctx context.Context, keys []string) (map[string]err
 	for _, key := range keys {
 		folders[path.Dir(key)] = append(folders[path.Dir(key)], key)
 	}
+
 	return onVolume(ctx, d, cancelGrace, func(v *volume) (map[string]error, error) {
 		failed := map[string]error{}
 		for dir, keys := range folders {
@@ -39,6 +40,7 @@ func (d *driver) DeleteBatch(ctx context.Context, keys []string) (map[string]err
 					removed[key] = fi
 				}
 			}
+
 			if err := v.finishRemoval(dir, removed); err != nil {
 				for key := range removed {
 					failed[key] = err
@@ -49,29 +51,33 @@ func (d *driver) DeleteBatch(ctx context.Context, keys []string) (map[string]err
 	}, nil)
 }
 
-func (d *volume) unlink(key string) (fs.FileInfo, error) {
-	fi, err := d.root.Lstat(key)
+// unlink removes the file of key and returns what it was. The caller then calls finishRemoval.
+func (v *volume) unlink(key string) (fs.FileInfo, error) {
+	fi, err := v.root.Lstat(key)
 	if err != nil {
-		return nil, d.absent(key, err)
+		return nil, v.absent(key, err)
 	}
 	if fi.IsDir() {
 		return nil, fs.ErrNotExist
 	}
-	return fi, d.root.Remove(key)
+
+	return fi, v.root.Remove(key)
 }
 
 // finishRemoval makes the removal of files from dir durable. Only then does it remove their
 // records, since a crash could bring the files back.
-func (d *volume) finishRemoval(dir string, removed map[string]fs.FileInfo) error {
+func (v *volume) finishRemoval(dir string, removed map[string]fs.FileInfo) error {
 	if len(removed) == 0 {
 		return nil
 	}
-	if err := d.syncDir(dir); err != nil {
+
+	if err := v.syncDir(dir); err != nil {
 		return err
 	}
+
 	for key, fi := range removed {
-		d.removeRecords(key, fi)
+		v.removeRecords(key, fi)
 	}
-	d.prune(dir)
+	v.prune(dir)
 	return nil
 }

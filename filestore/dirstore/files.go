@@ -16,22 +16,25 @@ import (
 // folderAttempts limits the retries while other processes keep removing an empty folder.
 const folderAttempts = 100
 
+// errIsObject is the error for a key that needs a folder where there is a file.
 var errIsObject = fmt.Errorf("%w: a part of it is an object", filestore.ErrInvalidKey)
 
 // create creates a new file with the configured mode, and its folder if necessary.
-func (d *volume) create(name string) (f *os.File, err error) {
+func (v *volume) create(name string) (f *os.File, err error) {
 	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL | nonblock // nonblock saves four fcntl calls.
 	for range folderAttempts {
-		f, err = d.root.OpenFile(name, flags, cmp.Or(d.cfg.FileMode, 0o600))
+		f, err = v.root.OpenFile(name, flags, cmp.Or(v.cfg.FileMode, 0o600))
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		if err := d.makeDir(path.Dir(name), true); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := v.makeDir(path.Dir(name), true); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
 	}
-	if err == nil && d.cfg.FileMode != 0 {
-		if err := f.Chmod(d.cfg.FileMode); err != nil && !isRefusal(err) { // The mount fixes the modes.
+
+	if err == nil && v.cfg.FileMode != 0 {
+		// The umask must not limit Config.FileMode. A mount that refuses chmod fixes the modes.
+		if err := f.Chmod(v.cfg.FileMode); err != nil && !isRefusal(err) {
 			return nil, errors.Join(err, f.Close())
 		}
 	}
@@ -40,15 +43,16 @@ func (d *volume) create(name string) (f *os.File, err error) {
 
 // writeSmall durably writes one of the store's own files. Writing the same bytes again does not
 // disturb a concurrent reader.
-func (d *volume) writeSmall(name string, b []byte) error {
-	f, err := d.create(name)
+func (v *volume) writeSmall(name string, b []byte) error {
+	f, err := v.create(name)
 	existed := errors.Is(err, fs.ErrExist)
 	if existed {
-		f, err = d.root.OpenFile(name, os.O_WRONLY, 0)
+		f, err = v.root.OpenFile(name, os.O_WRONLY, 0)
 	}
 	if err != nil {
 		return err
 	}
+
 	if _, err = f.Write(b); err == nil && existed {
 		err = f.Truncate(int64(len(b)))
 	}
@@ -58,8 +62,9 @@ func (d *volume) writeSmall(name string, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-func (d *volume) readSmall(name string) ([]byte, error) {
-	f, err := d.root.Open(name)
+// readSmall returns up to maxMeta bytes of one of the store's own files.
+func (v *volume) readSmall(name string) ([]byte, error) {
+	f, err := v.root.Open(name)
 	if err != nil {
 		return nil, absent(err)
 	}
@@ -67,9 +72,9 @@ func (d *volume) readSmall(name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, maxMeta))
 }
 
-// names returns up to n names from a folder, or all if n is 0. A missing folder has none.
-func (d *volume) names(dir string, n int) ([]string, error) {
-	f, err := d.root.Open(dir)
+// readNames returns up to n names from a folder, or all if n is 0. A missing folder has none.
+func (v *volume) readNames(dir string, n int) ([]string, error) {
+	f, err := v.root.Open(dir)
 	if errors.Is(absent(err), fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -82,24 +87,28 @@ func (d *volume) names(dir string, n int) ([]string, error) {
 
 // makeDir durably creates a folder and its parents. With force it does not trust a cache that says
 // that they exist. It returns fs.ErrNotExist if another process removed one of them meanwhile.
-func (d *volume) makeDir(dir string, force bool) error {
+func (v *volume) makeDir(dir string, force bool) error {
 	if dir == "." {
 		return nil
 	}
+
 	if !force {
-		if fi, err := d.root.Stat(dir); err == nil && fi.IsDir() {
+		if fi, err := v.root.Stat(dir); err == nil && fi.IsDir() {
 			return nil
 		}
 	}
-	if err := d.makeDir(path.Dir(dir), force); err != nil {
+
+	if err := v.makeDir(path.Dir(dir), force); err != nil {
 		return err
 	}
-	err := d.root.Mkdir(dir, cmp.Or(d.cfg.DirMode.Perm(), 0o700))
+
+	err := v.root.Mkdir(dir, cmp.Or(v.cfg.DirMode.Perm(), 0o700))
 	existed := errors.Is(err, fs.ErrExist)
 	if err != nil && !existed {
 		return err
 	}
-	fi, err := d.root.Stat(dir)
+
+	fi, err := v.root.Stat(dir)
 	switch {
 	case err != nil:
 		return err
@@ -107,23 +116,25 @@ func (d *volume) makeDir(dir string, force bool) error {
 		return errIsObject
 	case existed:
 		return nil
-	case fi.Mode()&d.cfg.DirMode != d.cfg.DirMode:
-		if err := d.root.Chmod(dir, d.cfg.DirMode|fi.Mode()&fs.ModeSetgid); err != nil && !isRefusal(err) {
+	case fi.Mode()&v.cfg.DirMode != v.cfg.DirMode: // The umask must not limit Config.DirMode.
+		if err := v.root.Chmod(dir, v.cfg.DirMode|fi.Mode()&fs.ModeSetgid); err != nil && !isRefusal(err) {
 			return err
 		}
 	}
-	return d.syncDir(path.Dir(dir))
+
+	return v.syncDir(path.Dir(dir))
 }
 
 // syncDir makes the entries of a folder durable.
-func (d *volume) syncDir(dir string) error {
-	f, err := d.root.OpenFile(dir, os.O_RDONLY|nonblock, 0)
+func (v *volume) syncDir(dir string) error {
+	f, err := v.root.OpenFile(dir, os.O_RDONLY|nonblock, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // Another process has removed the empty folder.
 	}
 	if err != nil {
 		return err
 	}
+
 	err = f.Sync()
 	if errors.Is(err, errors.ErrUnsupported) || isInvalid(err) {
 		err = nil // Some network file systems write folders through and cannot sync them.
@@ -132,8 +143,8 @@ func (d *volume) syncDir(dir string) error {
 }
 
 // prune removes a folder and its parents as far as they are empty.
-func (d *volume) prune(dir string) {
-	for dir != "." && !strings.HasPrefix(dir+"/", filestore.Reserved) && d.removeDir(dir) == nil {
+func (v *volume) prune(dir string) {
+	for dir != "." && !strings.HasPrefix(dir+"/", filestore.Reserved) && v.removeDir(dir) == nil {
 		dir = path.Dir(dir)
 	}
 }

@@ -16,15 +16,17 @@ func leaveRoot(f *os.File) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var fd int
-	closed := conn.Control(func(old uintptr) {
+	controlErr := conn.Control(func(old uintptr) {
+		// The lock keeps a child process from inheriting the copy before CloseOnExec.
 		syscall.ForkLock.RLock()
 		defer syscall.ForkLock.RUnlock()
 		if fd, err = syscall.Dup(int(old)); err == nil {
 			syscall.CloseOnExec(fd)
 		}
 	})
-	if err := errors.Join(closed, err); err != nil {
+	if err := errors.Join(controlErr, err); err != nil {
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), f.Name()), nil

@@ -40,6 +40,7 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 	if err != nil {
 		return nil, filestore.Object{}, err
 	}
+
 	return v.newFileReader(ctx, o.file, o.info, cached, opts), o.meta.object(key, o.info), nil
 }
 
@@ -50,93 +51,105 @@ func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error)
 	return onVolume(ctx, d, 0, func(v *volume) (filestore.Object, error) { return v.stat(ctx, key) }, nil)
 }
 
-// openCached opens an object if that is possible without waiting for the storage.
-func (d *volume) openCached(key string) (opened, error) {
-	if !d.recentlyChecked() {
+// openCached opens an object if that is possible without waiting for the storage. After any error,
+// the caller takes the slow path, which also checks where Config.Dir leads.
+func (v *volume) openCached(key string) (opened, error) {
+	if !v.recentlyChecked() {
 		return opened{}, errWouldBlock
 	}
-	f, fi, err := d.tryOpen(key)
+
+	f, fi, err := v.tryOpen(key)
 	if err != nil {
 		return opened{}, err
 	}
+
 	name := metaPath(key, fi)
-	m, ok := d.attrs.get(name)
+	m, ok := v.attrs.get(name)
 	if !ok {
-		if d.mayBeSpare(fi) {
-			again, now, err := d.tryOpen(key)
+		if v.mayBeSpare(fi) {
+			again, now, err := v.tryOpen(key)
 			again.Close()
 			if err != nil || version(now) != version(fi) {
 				return opened{}, errors.Join(errWouldBlock, f.Close())
 			}
 		}
-		if m, err = d.tryLoadRecord(key, name); err != nil {
+
+		if m, err = v.tryLoadRecord(key, name); err != nil {
 			return opened{}, errors.Join(err, f.Close())
 		}
-		d.attrs.put(name, m)
+		v.attrs.put(name, m)
 	}
 	return opened{f, fi, m}, nil
 }
 
-// open opens an object. On a network file system this asks the server, whereas a stat may not.
+// open opens an object. On a network file system this contacts the server, whereas a stat may not.
 // A file without a record is opened twice, because its record is also gone if another writer has
 // just replaced it.
-func (d *volume) open(ctx context.Context, key string) (o opened, err error) {
-	var searched string
-	var found meta
+func (v *volume) open(ctx context.Context, key string) (o opened, err error) {
+	var searched string // the path of the missing record for which an earlier attempt has searched
+	var found meta      // the result of that search
 	for try := 0; try < openAttempts && ctx.Err() == nil; try++ {
-		if o.file, o.info, err = d.openFile(key); err != nil {
-			if !d.replaced(key, err) {
+		if o.file, o.info, err = v.openFile(key); err != nil {
+			if !v.wasReplaced(key, err) {
 				return opened{}, err
 			}
 			continue
 		}
-		if d.mayBeSpare(o.info) {
-			if now, err := d.root.Stat(key); err != nil || version(now) != version(o.info) {
+
+		if v.mayBeSpare(o.info) {
+			if now, err := v.root.Stat(key); err != nil || version(now) != version(o.info) {
 				o.file.Close()
 				continue
 			}
 		}
+
 		name := metaPath(key, o.info)
-		if o.meta, err = d.attributes(key, name); err == nil {
+		if o.meta, err = v.loadRecord(key, name); err == nil {
 			return o, nil
 		}
+
+		// The result of a search counts only if the next attempt opens the same file.
 		if errors.Is(err, fs.ErrNotExist) {
 			if name == searched {
 				o.meta = found
-				d.attrs.put(name, found)
+				v.attrs.put(name, found)
 				return o, nil
 			}
-			if found, err = d.searchOnce(key, o.file, o.info); err == nil {
+			if found, err = v.searchOnce(key, o.file, o.info); err == nil {
 				searched = name
 			}
 		}
+
 		if err = errors.Join(err, o.file.Close()); err != nil && !isStale(err) {
 			return opened{}, fmt.Errorf("%w: %w", errAttributes, err)
 		}
 	}
+
 	if err = errors.Join(err, ctx.Err()); err == nil {
 		err = fmt.Errorf("%w: it was replaced during every attempt to read it", filestore.ErrPrecondition)
 	}
 	return opened{}, err
 }
 
+// errAttributes marks an error that concerns the record, and not the file itself.
 var errAttributes = errors.New("its attributes cannot be read")
 
-// replaced reports whether opening key failed because another file took its place.
-func (d *volume) replaced(key string, err error) bool {
+// wasReplaced reports whether opening key failed because another file took its place.
+func (v *volume) wasReplaced(key string, err error) bool {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return isStale(err)
 	}
-	fi, err := d.root.Lstat(key)
+	fi, err := v.root.Lstat(key)
 	return err == nil && fi.Mode().IsRegular()
 }
 
 // openFile opens a regular file. Anything else is not an object.
-func (d *volume) openFile(key string) (*os.File, fs.FileInfo, error) {
-	f, err := d.root.OpenFile(key, os.O_RDONLY|nonblock, 0) // Opening a pipe would block.
+func (v *volume) openFile(key string) (*os.File, fs.FileInfo, error) {
+	f, err := v.root.OpenFile(key, os.O_RDONLY|nonblock, 0) // Opening a pipe would block.
 	if err != nil {
-		return nil, nil, d.absent(key, err)
+		return nil, nil, v.absent(key, err)
 	}
+
 	fi, err := statOpened(f)
 	if err == nil && !fi.Mode().IsRegular() {
 		err = fs.ErrNotExist
@@ -148,21 +161,25 @@ func (d *volume) openFile(key string) (*os.File, fs.FileInfo, error) {
 	return f, fi, nil
 }
 
-func (d *volume) stat(ctx context.Context, key string) (filestore.Object, error) {
-	fi, err := d.root.Stat(key)
+// stat returns the attributes of an object. It opens the file only if its record cannot be read
+// under its own version.
+func (v *volume) stat(ctx context.Context, key string) (filestore.Object, error) {
+	fi, err := v.root.Stat(key)
 	for try := 1; isStale(err) && try < openAttempts && ctx.Err() == nil; try++ {
-		fi, err = d.root.Stat(key)
+		fi, err = v.root.Stat(key)
 	}
+
 	if err != nil {
-		return filestore.Object{}, d.absent(key, err)
+		return filestore.Object{}, v.absent(key, err)
 	}
 	if !fi.Mode().IsRegular() {
 		return filestore.Object{}, fs.ErrNotExist
 	}
-	if m, err := d.attributes(key, metaPath(key, fi)); err == nil {
+	if m, err := v.loadRecord(key, metaPath(key, fi)); err == nil {
 		return m.object(key, fi), nil
 	}
-	o, err := d.open(ctx, key)
+
+	o, err := v.open(ctx, key)
 	if errors.Is(err, fs.ErrPermission) && !errors.Is(err, errAttributes) {
 		return meta{}.object(key, fi), nil // Another user's file can still be listed.
 	}
@@ -181,18 +198,18 @@ func absent(err error) error {
 }
 
 // absent also returns fs.ErrNotExist for a key that leaves the store through a symbolic link.
-func (d *volume) absent(key string, err error) error {
-	if err = absent(err); isBadLink(err) && d.throughLink(key) {
+func (v *volume) absent(key string, err error) error {
+	if err = absent(err); isBadLink(err) && v.throughLink(key) {
 		return fs.ErrNotExist
 	}
 	return err
 }
 
 // throughLink reports whether any segment of key is a symbolic link.
-func (d *volume) throughLink(key string) bool {
+func (v *volume) throughLink(key string) bool {
 	for i := range key + "/" {
 		if i == len(key) || key[i] == '/' {
-			if fi, err := d.root.Lstat(key[:i]); err != nil {
+			if fi, err := v.root.Lstat(key[:i]); err != nil {
 				return false
 			} else if fi.Mode()&fs.ModeSymlink != 0 {
 				return true

@@ -25,7 +25,7 @@ type recordIndex struct {
 	buf    []byte
 }
 
-// shardSet tells which keys had records in one folder at a time.
+// shardSet records which keys had records in one folder of records, a shard, at a certain time.
 type shardSet struct {
 	at     time.Time
 	hashes []uint32 // sorted results of recordHash
@@ -37,21 +37,25 @@ func recordHash(name string) uint32 {
 	return uint32(h)
 }
 
+// mayHave reports whether the shard may have had a record for the key of the named record. Several
+// keys can have the same hash.
 func (s shardSet) mayHave(name string) bool {
 	_, found := slices.BinarySearch(s.hashes, recordHash(name))
 	return found
 }
 
 // openRecords returns an index. After a failure the index knows less, and callers use volume.stat.
-func (d *volume) openRecords() *recordIndex {
-	x := &recordIndex{vol: d, shards: map[string]shardSet{}}
+func (v *volume) openRecords() *recordIndex {
+	x := &recordIndex{vol: v, shards: map[string]shardSet{}}
 	empty := shardSet{at: time.Now()}
 	var names []string
-	dir, err := d.root.OpenFile(metaDir, os.O_RDONLY|nonblock, 0)
+	dir, err := v.root.OpenFile(metaDir, os.O_RDONLY|nonblock, 0)
 	if err == nil {
 		x.dir = dir
 		names, err = dir.Readdirnames(0)
 	}
+
+	// A shard that does not exist has no records, so it need not be read.
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		const digits = "0123456789abcdef"
 		for i := range 256 {
@@ -78,10 +82,12 @@ func (x *recordIndex) describe(f *folder, name string) (_ filestore.Object, ok b
 	if err != nil || !fi.Mode().IsRegular() {
 		return filestore.Object{}, false
 	}
+
 	record := metaPath(key, fi)
 	if m, ok := x.vol.attrs.get(record); ok {
 		return m.object(key, fi), true
 	}
+
 	inside := record[len(metaDir)+1:]
 	shard, base, _ := strings.Cut(inside, "/")
 	set, known := x.shards[shard]
@@ -89,14 +95,17 @@ func (x *recordIndex) describe(f *folder, name string) (_ filestore.Object, ok b
 	if known && !set.mayHave(base) && x.vol.local && changedBefore(fi, set.at.Add(-stampLag)) {
 		return meta{}.object(key, fi), true
 	}
+
 	b, err := x.read(inside)
 	if err == nil {
-		m := parse(key, b)
+		m := parseRecord(key, b)
 		return m.object(key, fi), m.lastSum() != nil
 	}
+
 	if !errors.Is(err, fs.ErrNotExist) {
 		return filestore.Object{}, false
 	}
+
 	if !known {
 		if set, err = x.readShard(shard); err != nil {
 			return filestore.Object{}, false
@@ -106,6 +115,7 @@ func (x *recordIndex) describe(f *folder, name string) (_ filestore.Object, ok b
 			return filestore.Object{}, false
 		}
 	}
+
 	return meta{}.object(key, fi), !set.mayHave(base)
 }
 
@@ -114,6 +124,7 @@ func (x *recordIndex) read(name string) ([]byte, error) {
 	if x.buf == nil {
 		x.buf = make([]byte, maxMeta)
 	}
+
 	n, err := readBeneath(x.dir, name, x.buf)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return x.vol.readSmall(metaDir + "/" + name)
@@ -121,15 +132,17 @@ func (x *recordIndex) read(name string) ([]byte, error) {
 	return x.buf[:n], err
 }
 
+// readShard lists a shard and remembers the result for the rest of the listing.
 func (x *recordIndex) readShard(shard string) (shardSet, error) {
 	set := shardSet{at: time.Now()}
 	names, err := namesBeneath(x.dir, shard)
 	if errors.Is(err, errors.ErrUnsupported) {
-		names, err = x.vol.names(metaDir+"/"+shard, 0)
+		names, err = x.vol.readNames(metaDir+"/"+shard, 0)
 	}
 	if err != nil {
 		return set, err
 	}
+
 	for _, name := range names {
 		set.hashes = append(set.hashes, recordHash(name))
 	}

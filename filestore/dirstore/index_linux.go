@@ -22,16 +22,17 @@ func openBeneath(dir *os.File, name string) (fd int, err error) {
 	if err != nil {
 		return -1, errors.ErrUnsupported
 	}
-	closed := conn.Control(func(dir uintptr) {
+
+	controlErr := conn.Control(func(dir uintptr) {
 		fd, err = unix.Openat2(int(dir), name, &unix.OpenHow{
 			Flags:   unix.O_RDONLY | unix.O_NONBLOCK | unix.O_CLOEXEC,
 			Resolve: unix.RESOLVE_BENEATH,
 		})
 	})
 	switch {
-	case closed == nil && err == unix.ENOENT:
+	case controlErr == nil && err == unix.ENOENT:
 		return -1, fs.ErrNotExist
-	case closed != nil || err != nil:
+	case controlErr != nil || err != nil:
 		return -1, errors.ErrUnsupported
 	}
 	return fd, nil
@@ -44,6 +45,7 @@ func readBeneath(dir *os.File, name string, b []byte) (int, error) {
 		return 0, err
 	}
 	defer unix.Close(fd)
+
 	n, err := unix.Read(fd, b)
 	if err != nil {
 		return 0, errors.ErrUnsupported

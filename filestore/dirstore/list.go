@@ -29,6 +29,7 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, start string)
 			return
 		}
 		defer records.close()
+
 		dir := prefix[:strings.LastIndexByte(prefix, '/')+1]
 		w := walk{
 			driver:  d,
@@ -41,14 +42,15 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, start string)
 			yield:   yield,
 			omitted: map[string]error{},
 		}
-		if w.dir(dir) && len(w.omitted) > 0 {
+		if w.yieldFolder(dir) && len(w.omitted) > 0 {
 			yield(filestore.Object{}, &filestore.OmittedError{Files: w.omitted})
 		}
 	}
 }
 
-// A listing looks at its first exactFiles one by one, so that a page costs nothing for other files.
-// Then it looks ahead by a part of what it has yielded, which saves switches between goroutines.
+// A listing describes its first exactFiles files one by one, so that a short page costs nothing for
+// later files. After that it describes them in batches, which saves switches between goroutines. A
+// batch has one file for each lookAheadPart that have been described, and at most maxLookAhead.
 const (
 	exactFiles    = 128
 	lookAheadPart = 16
@@ -67,33 +69,36 @@ type walk struct {
 	flat    bool // There is no delimiter, so the walk descends into folders.
 	yield   func(filestore.Object, error) bool
 
-	files   int // how many it has looked at
+	files   int // how many files have been described
 	omitted map[string]error
 }
 
 // omit records a file or folder that cannot be listed, and reports whether the walk continues. It
-// does not if the context has ended or the folder is the one that was asked for.
+// does not if the context has ended or the folder is the one that the listing starts in.
 func (w *walk) omit(name string, cause error) bool {
 	top := name == w.prefix[:strings.LastIndexByte(w.prefix, '/')+1]
 	if top || w.ctx.Err() != nil {
 		w.yield(filestore.Object{}, cmp.Or(w.ctx.Err(), cause))
 		return false
 	}
+
 	w.omitted[name] = cause
 	return true
 }
 
+// errLink is the cause for which a listing omits a symbolic link.
 var errLink = fmt.Errorf("%w: it is a symbolic link that does not lead to a file inside the store: "+
 	"replace it with the files that it points to, or remove it", filestore.ErrInvalidKey)
 
-// each calls fn with the names in a folder, unsorted, until fn returns false. The name of a folder
-// ends with a slash, which makes it sort like the keys below it. each blocks.
-func (w *walk) each(f *folder, fn func(name string, kind fs.FileMode) bool) error {
+// eachName calls fn with the names in a folder, unsorted, until fn returns false. The name of a
+// folder ends with a slash, which makes it sort like the keys below it. It blocks.
+func (w *walk) eachName(f *folder, fn func(name string, kind fs.FileMode) bool) error {
 	names, err := f.openNames()
 	if err != nil {
 		return err
 	}
 	defer names.Close()
+
 	for w.ctx.Err() == nil {
 		entries, err := names.ReadDir(512)
 		for _, e := range entries {
@@ -106,6 +111,7 @@ func (w *walk) each(f *folder, fn func(name string, kind fs.FileMode) bool) erro
 				return nil
 			}
 		}
+
 		if err == io.EOF || (err == nil && len(entries) == 0) {
 			return nil
 		}
@@ -129,11 +135,12 @@ func (w *walk) nextWindow(dir, last string) (*window, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	win := &window{folder: f, size: listWindow}
 	if last == "" {
 		win.size /= firstWindowPart
 	}
-	err = w.each(f, func(name string, _ fs.FileMode) bool {
+	err = w.eachName(f, func(name string, _ fs.FileMode) bool {
 		if name > last && w.wants(dir+name) {
 			win.add(name)
 		}
@@ -143,47 +150,53 @@ func (w *walk) nextWindow(dir, last string) (*window, error) {
 		f.close()
 		return nil, err
 	}
+
 	win.sort()
 	return win, nil
 }
 
-// dir yields the objects below a folder, and reports whether the walk continues.
-func (w *walk) dir(dir string) bool {
+// yieldFolder yields the objects below a folder, and reports whether the walk continues.
+func (w *walk) yieldFolder(dir string) bool {
 	for last := ""; ; {
 		win, err := await(w.ctx, 0, func() (*window, error) { return w.nextWindow(dir, last) }, (*window).close)
 		if err != nil {
 			return errors.Is(err, fs.ErrNotExist) || w.omit(dir, err)
 		}
-		if proceed := w.window(win); !proceed || win.limit == "" {
+		if proceed := w.yieldWindow(win); !proceed || win.limit == "" {
 			return proceed
 		}
 		last = win.limit
 	}
 }
 
-// window yields the objects of a window and closes it, and reports whether the walk continues.
-func (w *walk) window(win *window) bool {
+// yieldWindow yields the objects of a window and closes it, and reports whether the walk continues.
+func (w *walk) yieldWindow(win *window) bool {
 	defer win.close()
 	for i := 0; i < win.len(); {
 		if err := w.ctx.Err(); err != nil {
 			w.yield(filestore.Object{}, err)
 			return false
 		}
+
 		if win.isFolder(i) {
-			if !w.subfolder(win.folder.dir + win.name(i)) {
+			if !w.yieldSubfolder(win.folder.dir + win.name(i)) {
 				return false
 			}
 			i++
 			continue
 		}
+
+		// The next files, up to the next folder, form one batch.
 		n := 1
 		if w.files >= exactFiles {
 			n = min(w.files/lookAheadPart, maxLookAhead)
 		}
+
 		var names []string
 		for ; i < win.len() && len(names) < n && !win.isFolder(i); i++ {
 			names = append(names, win.name(i))
 		}
+
 		w.files += len(names)
 		if !w.yieldFiles(win.folder, names) {
 			return false
@@ -192,10 +205,13 @@ func (w *walk) window(win *window) bool {
 	return true
 }
 
-func (w *walk) subfolder(key string) bool {
+// yieldSubfolder yields the objects below a folder or, with a delimiter, the folder itself if it
+// has any. It reports whether the walk continues.
+func (w *walk) yieldSubfolder(key string) bool {
 	if w.flat || !strings.HasPrefix(key, w.prefix) {
-		return w.dir(key)
+		return w.yieldFolder(key)
 	}
+
 	found, err := await(w.ctx, 0, func() (bool, error) { return w.hasFiles(key), w.ctx.Err() }, nil)
 	if err != nil {
 		return w.omit(key, err)
@@ -210,6 +226,7 @@ func (w *walk) yieldFiles(f *folder, names []string) bool {
 		object filestore.Object
 		err    error
 	}
+
 	results, err := await(w.ctx, 0, func() ([]result, error) {
 		results := make([]result, len(names))
 		for i := 0; i < len(names) && w.ctx.Err() == nil; i++ {
@@ -217,6 +234,7 @@ func (w *walk) yieldFiles(f *folder, names []string) bool {
 		}
 		return results, nil
 	}, nil)
+
 	for i, name := range names {
 		if err := cmp.Or(err, w.ctx.Err()); err != nil {
 			w.yield(filestore.Object{}, err)
@@ -240,6 +258,9 @@ func (w *walk) describe(f *folder, name string) (o filestore.Object, err error) 
 			return o, err
 		}
 	}
+
+	// The index belongs to the volume on which the listing began. stat handles every case that the
+	// index cannot.
 	found := false
 	if v == w.vol {
 		o, found = w.records.describe(f, name)
@@ -251,6 +272,8 @@ func (w *walk) describe(f *folder, name string) (o filestore.Object, err error) 
 			v.suspect.Store(true)
 		}
 	}
+
+	// A file with such a name is an object only if the store has recorded a checksum for it.
 	if err == nil && o.SHA256 == nil && o.RecordedSHA256 == nil && isDeletedWhileOpen(name) {
 		err = fs.ErrNotExist
 	}
@@ -258,11 +281,12 @@ func (w *walk) describe(f *folder, name string) (o filestore.Object, err error) 
 }
 
 // checkLink returns errLink if key is a symbolic link to a folder or out of the store.
-func (d *volume) checkLink(key string) error {
-	if fi, err := d.root.Lstat(key); err != nil || fi.Mode()&fs.ModeSymlink == 0 {
+func (v *volume) checkLink(key string) error {
+	if fi, err := v.root.Lstat(key); err != nil || fi.Mode()&fs.ModeSymlink == 0 {
 		return nil
 	}
-	fi, err := d.root.Stat(key)
+
+	fi, err := v.root.Stat(key)
 	if (err == nil && !fi.IsDir()) || errors.Is(absent(err), fs.ErrNotExist) {
 		return nil
 	}
@@ -286,7 +310,7 @@ func (w *walk) hasFiles(dir string) bool {
 	var folders []string
 	f, err := w.vol.openFolder(dir)
 	if err == nil {
-		err = w.each(f, func(name string, kind fs.FileMode) bool {
+		err = w.eachName(f, func(name string, kind fs.FileMode) bool {
 			switch {
 			case kind.IsDir():
 				folders = append(folders, dir+name)
@@ -300,6 +324,7 @@ func (w *walk) hasFiles(dir string) bool {
 		})
 		f.close()
 	}
+
 	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
 	return found || unreadable || slices.ContainsFunc(folders, w.hasFiles)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
+// maxMeta is the most bytes that are read of a record.
 const maxMeta = 64 << 10
 
 // meta is a record: the attributes of one content of one key. It is stored as JSON at metaPath
@@ -53,48 +54,55 @@ func metaPrefix(key string) string {
 	return metaDir + "/" + sum[:2] + "/" + sum + "."
 }
 
+// metaPath returns the path of the record of the file fi of key. It contains the version, so a
+// record can never be taken for that of other content.
 func metaPath(key string, fi fs.FileInfo) string { return metaPrefix(key) + version(fi) }
 
 // writeRecord writes the record of a file that does not have its final name yet.
-func (d *volume) writeRecord(m meta, fi fs.FileInfo) error {
+func (v *volume) writeRecord(m meta, fi fs.FileInfo) error {
 	m.Modified = cmp.Or(m.Modified, fi.ModTime().UnixNano())
 	b, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	return d.writeSmall(metaPath(m.Key, fi), b)
+	return v.writeSmall(metaPath(m.Key, fi), b)
 }
 
 // removeRecords removes the records and the spare of a file that was deleted or replaced.
-func (d *volume) removeRecords(key string, fi fs.FileInfo) {
-	if fi.Size() >= minSpare && d.local {
-		_ = d.root.Remove(sparePath(key, fi))
+func (v *volume) removeRecords(key string, fi fs.FileInfo) {
+	if fi.Size() >= minSpare && v.local {
+		_ = v.root.Remove(sparePath(key, fi))
 	}
+
 	name := metaPath(key, fi)
-	record, err := d.root.Lstat(name)
-	_ = d.root.Remove(name)
-	d.attrs.remove(name)
-	if err != nil || linkCount(record) > 1 { // The file may have been restored from a backup.
-		d.removeObsoleteRecords(key)
+	record, err := v.root.Lstat(name)
+	_ = v.root.Remove(name)
+	v.attrs.remove(name)
+
+	// After a restore from a backup, the record has the name of another version, and search may
+	// have linked it to this one.
+	if err != nil || linkCount(record) > 1 {
+		v.removeObsoleteRecords(key)
 	}
 }
 
-// attributes returns the record at name, or fs.ErrNotExist.
-func (d *volume) attributes(key, name string) (meta, error) {
-	if m, ok := d.attrs.get(name); ok {
+// loadRecord returns the record at name, or fs.ErrNotExist.
+func (v *volume) loadRecord(key, name string) (meta, error) {
+	if m, ok := v.attrs.get(name); ok {
 		return m, nil
 	}
-	b, err := d.readSmall(name)
+
+	b, err := v.readSmall(name)
 	if err != nil {
 		return meta{}, err
 	}
-	m := parse(key, b)
-	d.attrs.put(name, m)
+	m := parseRecord(key, b)
+	v.attrs.put(name, m)
 	return m, nil
 }
 
-// parse decodes a record. A damaged one has no attributes.
-func parse(key string, b []byte) (m meta) {
+// parseRecord decodes a record. A damaged one has no attributes.
+func parseRecord(key string, b []byte) (m meta) {
 	key = string([]rune(key)) // JSON replaces invalid UTF-8 in the same way.
 	if json.Unmarshal(b, &m) != nil || m.Key != key || len(m.lastSum()) != sha256.Size {
 		return meta{}
@@ -111,35 +119,37 @@ func (m meta) lastSum() []byte {
 }
 
 // tryLoadRecord reads a record if that is possible without waiting for the storage.
-func (d *volume) tryLoadRecord(key, name string) (meta, error) {
-	f, fi, err := d.tryOpen(name)
-	if errors.Is(err, fs.ErrNotExist) && d.knownToHaveNoRecords(key) {
+func (v *volume) tryLoadRecord(key, name string) (meta, error) {
+	f, fi, err := v.tryOpen(name)
+	if errors.Is(err, fs.ErrNotExist) && v.knownToHaveNoRecords(key) {
 		return meta{}, nil
 	}
 	if err != nil {
 		return meta{}, err
 	}
 	defer f.Close()
+
 	b := make([]byte, min(fi.Size(), maxMeta))
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return meta{}, errWouldBlock
 	}
-	if n, err := tryRead(conn, b, 0, d.memory); err != nil || n < len(b) {
+	if n, err := tryRead(conn, b, 0, v.memory); err != nil || n < len(b) {
 		return meta{}, errWouldBlock
 	}
-	return parse(key, b), nil
+	return parseRecord(key, b), nil
 }
 
 // knownToHaveNoRecords reports whether the folder for the records of key is known not to exist.
-func (d *volume) knownToHaveNoRecords(key string) bool {
-	f, _, err := d.tryOpen(path.Dir(metaPrefix(key)))
+func (v *volume) knownToHaveNoRecords(key string) bool {
+	f, _, err := v.tryOpen(path.Dir(metaPrefix(key)))
 	if err == nil {
 		f.Close()
 	}
 	return errors.Is(err, fs.ErrNotExist)
 }
 
+// object combines a record with the description of its file.
 func (m meta) object(key string, fi fs.FileInfo) filestore.Object {
 	o := filestore.Object{
 		Key:                key,
@@ -156,6 +166,7 @@ func (m meta) object(key string, fi fs.FileInfo) filestore.Object {
 		ContentLanguage:    m.ContentLanguage,
 		RecordedSHA256:     bytes.Clone(m.Recorded),
 	}
+
 	if m.Modified != 0 {
 		o.Modified = time.Unix(0, m.Modified)
 	}
@@ -163,7 +174,8 @@ func (m meta) object(key string, fi fs.FileInfo) filestore.Object {
 }
 
 const (
-	maxCached = 2048
+	maxCached = 2048 // records in an attrCache
+
 	// missingTTL is how long a file is assumed to have no record. A restore in progress may still
 	// bring one.
 	missingTTL = 2 * time.Second
@@ -193,6 +205,7 @@ func (c *attrCache) put(name string, m meta) {
 	if c.m == nil {
 		c.m = map[string]cachedMeta{}
 	}
+
 	for old := range c.m { // Evict an arbitrary entry.
 		if len(c.m) < maxCached {
 			break

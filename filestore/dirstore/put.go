@@ -55,18 +55,21 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	})
 }
 
-// write lets stage produce a temporary file, and then commits it.
+// write lets stage produce a temporary file, and then commits it. The first step changes no object,
+// so it is abandoned at once when ctx ends. The commit gets cancelGrace.
 func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestore.Object, error) {
 	st, err := onVolume(ctx, d, 0, func(v *volume) (*staged, error) {
 		v.maintain(ctx)
+
 		st := &staged{vol: v}
 		err := stage(st)
 		if err == nil {
 			err = st.seal()
 		}
+
 		if err != nil {
 			st.discard()
-			if isFull(err) {
+			if isFull(err) { // Spares of any age may go to make room.
 				v.sweep(ctx, 0)
 			}
 			return nil, err
@@ -89,6 +92,7 @@ func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestor
 				o, err = st.commit(ctx)
 			}
 		}
+
 		if err != nil {
 			st.discard()
 		}
@@ -96,32 +100,35 @@ func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestor
 	}, nil)
 }
 
-// commit gives the staged file its name.
+// commit gives the staged file its name, and removes the records of the file that it replaces.
 func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
-	d := st.vol
+	v := st.vol
 	key := st.meta.Key
 	temp := st.meta.Source
 
-	old, _ := d.root.Lstat(key)
+	old, _ := v.root.Lstat(key)
 	if old != nil {
-		defer d.freeLater(key, old)()
+		defer v.freeLater(key, old)()
 	}
 	if st.extends != nil {
 		st.keepSpare()
 	}
 
-	if err := d.place(ctx, temp, st.info, key, st.ifAbsent); err != nil {
+	if err := v.place(ctx, temp, st.info, key, st.ifAbsent); err != nil {
 		return filestore.Object{}, err
 	}
 
+	// A link leaves the temporary name behind, and a file beside its key has a pointer file.
 	if st.ifAbsent || !strings.HasPrefix(temp, tempDir) {
-		d.removeTemp(temp)
+		v.removeTemp(temp)
 	}
 	if old != nil && version(old) != version(st.info) {
-		d.removeRecords(key, old)
+		v.removeRecords(key, old)
 	}
+
+	// The ID that a Proof writes identifies the store after a remount.
 	if key == storeIDFile {
-		_ = d.readIdentity() // The directory's own ID serves if this fails.
+		_ = v.readIdentity() // The directory's own ID serves if this fails.
 	}
 	return st.meta.object(key, st.info), nil
 }
@@ -132,45 +139,48 @@ const maxFreedLater = 16 << 20
 // freeLater holds a file that is about to be replaced open, together with its record, and returns a
 // function that closes both in the background. Freeing their blocks can take as long as the write
 // itself. Only one file at a time is handled this way.
-func (d *volume) freeLater(key string, old fs.FileInfo) (release func()) {
-	if d.top == nil || d.memory || !old.Mode().IsRegular() || old.Size() > maxFreedLater || d.freeing.Swap(true) {
+func (v *volume) freeLater(key string, old fs.FileInfo) (release func()) {
+	if v.top == nil || v.memory || !old.Mode().IsRegular() || old.Size() > maxFreedLater || v.freeing.Swap(true) {
 		return func() {}
 	}
-	file, _, _ := d.tryOpen(key) // A nil file can be closed too.
-	record, _, _ := d.tryOpen(metaPath(key, old))
+
+	file, _, _ := v.tryOpen(key) // A nil file can be closed too.
+	record, _, _ := v.tryOpen(metaPath(key, old))
 	return func() {
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			file.Close()
 			record.Close()
-			d.freeing.Store(false)
+			v.freeing.Store(false)
 		})
 	}
 }
 
 // place durably renames the file from, described by fi, to key. With ifAbsent it links it instead.
-func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key string, ifAbsent bool) error {
+func (v *volume) place(ctx context.Context, from string, fi fs.FileInfo, key string, ifAbsent bool) error {
 	dir := path.Dir(key)
-	publish := d.root.Rename
+	publish := v.root.Rename
 	if ifAbsent {
-		publish = d.root.Link
+		publish = v.root.Link
 	}
 
+	// The folder is created only when it turns out to be missing. Another process may remove it
+	// again while it is empty, so that takes several attempts.
 	var err error
 	for range folderAttempts {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if err = publish(from, key); err == nil {
-			return d.syncDir(dir)
+			return v.syncDir(dir)
 		}
 
-		now, statErr := d.root.Lstat(key)
+		now, statErr := v.root.Lstat(key)
 		if statErr == nil && os.SameFile(now, fi) { // NFS sent the request twice.
-			return d.syncDir(dir)
+			return v.syncDir(dir)
 		}
 		if statErr == nil && now.IsDir() { // An empty folder is not an object.
-			if err := d.removeDir(key); errors.Is(err, fs.ErrExist) || isBusy(err) {
+			if err := v.removeDir(key); errors.Is(err, fs.ErrExist) || isBusy(err) {
 				return fmt.Errorf("%w: there are objects below it", filestore.ErrInvalidKey)
 			} else if err != nil && !errors.Is(absent(err), fs.ErrNotExist) {
 				return err
@@ -178,19 +188,20 @@ func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key str
 			continue
 		}
 
+		// If the source is still there, it is the folder that is missing.
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		if _, err := d.root.Lstat(from); err != nil {
+		if _, err := v.root.Lstat(from); err != nil {
 			return err
 		}
-		if dirErr := d.makeDir(dir, true); dirErr != nil && !errors.Is(dirErr, fs.ErrNotExist) {
+		if dirErr := v.makeDir(dir, true); dirErr != nil && !errors.Is(dirErr, fs.ErrNotExist) {
 			err = dirErr
 			break
 		}
 	}
 
-	belowBadLink := isBadLink(err) && d.throughLink(dir)
+	belowBadLink := isBadLink(err) && v.throughLink(dir)
 	if isNotDir(err) || belowBadLink {
 		return errIsObject
 	}

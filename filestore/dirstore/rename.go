@@ -19,53 +19,59 @@ func (d *driver) Rename(ctx context.Context, from, to string) error {
 	return err
 }
 
-func (d *volume) move(ctx context.Context, from, to string) error {
-	src, err := d.open(ctx, from)
+// move implements Rename. As in a Put, the record for the new key is written before the file gets
+// that name.
+func (v *volume) move(ctx context.Context, from, to string) error {
+	src, err := v.open(ctx, from)
 	if err != nil {
 		return err
 	}
 	src.file.Close()
-	old, _ := d.root.Lstat(to)
-	if d.throughLink(from) || (old != nil && os.SameFile(old, src.info)) {
+
+	old, _ := v.root.Lstat(to)
+	if v.throughLink(from) || (old != nil && os.SameFile(old, src.info)) {
 		return errors.ErrUnsupported
 	}
 	if old != nil && src.meta.Recorded != nil {
 		return errors.ErrUnsupported
 	}
-	if err = d.writeMovedRecord(src.meta, src.info, from, to); err == nil {
-		err = d.place(ctx, from, src.info, to, false)
+
+	if err = v.writeMovedRecord(src.meta, src.info, from, to); err == nil {
+		err = v.place(ctx, from, src.info, to, false)
 	}
 	if err != nil {
-		d.removeUnplacedRecord(to, src.info)
+		v.removeUnplacedRecord(to, src.info)
 		if isCrossDevice(err) {
 			return errors.ErrUnsupported
 		}
 		return err
 	}
+
 	moved := src.info
-	if now, err := d.root.Lstat(to); err == nil && version(now) != version(moved) {
+	if now, err := v.root.Lstat(to); err == nil && version(now) != version(moved) {
 		// If another writer replaced from just before the rename, its file was moved.
-		if m, err := d.attributes(from, metaPath(from, now)); err == nil {
-			if err := d.writeMovedRecord(m, now, from, to); err != nil {
+		if m, err := v.loadRecord(from, metaPath(from, now)); err == nil {
+			if err := v.writeMovedRecord(m, now, from, to); err != nil {
 				return err
 			}
-			d.removeUnplacedRecord(to, moved)
+			v.removeUnplacedRecord(to, moved)
 			moved = now
 		}
 	}
+
 	if old != nil && version(old) != version(moved) {
-		d.removeRecords(to, old)
+		v.removeRecords(to, old)
 	}
-	return d.finishRemoval(path.Dir(from), map[string]fs.FileInfo{from: moved})
+	return v.finishRemoval(path.Dir(from), map[string]fs.FileInfo{from: moved})
 }
 
 // writeMovedRecord records a file under its new key, with a new time as on other storages.
-func (d *volume) writeMovedRecord(m meta, fi fs.FileInfo, from, to string) error {
+func (v *volume) writeMovedRecord(m meta, fi fs.FileInfo, from, to string) error {
 	if m.lastSum() == nil {
 		return nil
 	}
 	m.Key = to
 	m.Source = from
 	m.Modified = time.Now().UnixNano()
-	return d.writeRecord(m, fi)
+	return v.writeRecord(m, fi)
 }

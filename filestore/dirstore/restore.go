@@ -32,7 +32,7 @@ type shard struct {
 	names   []string
 }
 
-// record is a stored meta with the fields of its name.
+// record is a meta that a search has found, with its path and the fields of its name.
 type record struct {
 	meta
 	path, version string
@@ -41,28 +41,32 @@ type record struct {
 
 // searchOnce is search, shared between concurrent callers. It does not end with a context, so that
 // callers with short timeouts do not restart the hashing of a large file forever.
-func (d *volume) searchOnce(key string, f *os.File, fi fs.FileInfo) (meta, error) {
+func (v *volume) searchOnce(key string, f *os.File, fi fs.FileInfo) (meta, error) {
 	name := metaPath(key, fi)
-	search, joined := d.searches.LoadOrStore(name,
-		sync.OnceValues(func() (meta, error) { return d.search(key, f, fi) }))
+	search, joined := v.searches.LoadOrStore(name,
+		sync.OnceValues(func() (meta, error) { return v.search(key, f, fi) }))
 	if !joined {
-		defer d.searches.Delete(name)
+		defer v.searches.Delete(name)
 	}
 	return search.(func() (meta, error))()
 }
 
 // search returns the attributes of a file that has no record under its own version. It trusts the
 // only record with the file's size and time. Otherwise the checksum decides.
-func (d *volume) search(key string, f *os.File, fi fs.FileInfo) (meta, error) {
-	records, costly, err := d.records(key)
+func (v *volume) search(key string, f *os.File, fi fs.FileInfo) (meta, error) {
+	records, costly, err := v.findRecords(key)
 	if err != nil || len(records) == 0 {
 		return meta{}, err
 	}
+
+	// If no record fits, another program has changed the file. It loses its attributes, but keeps
+	// the newest checksum, so that Verify reports it.
 	changed := meta{Recorded: records[0].lastSum()}
 	records = slices.DeleteFunc(records, func(r record) bool { return r.size != fi.Size() })
 	matches := slices.DeleteFunc(slices.Clone(records), func(r record) bool {
 		return !isTruncated(fi.ModTime(), time.Unix(0, r.mtime))
 	})
+
 	if len(records) > 0 && len(matches) != 1 {
 		h := sha256.New()
 		if _, err := io.Copy(h, io.NewSectionReader(f, 0, fi.Size())); err != nil {
@@ -76,10 +80,11 @@ func (d *volume) search(key string, f *os.File, fi fs.FileInfo) (meta, error) {
 	if len(matches) == 0 {
 		return changed, nil
 	}
-	if costly && !d.cfg.ReadOnly {
+
+	if costly && !v.cfg.ReadOnly {
 		// A link saves the next search, keeps the record's owner and needs no free space.
-		if name := metaPath(key, fi); isRefusal(d.root.Link(matches[0].path, name)) {
-			_ = d.root.Rename(matches[0].path, name)
+		if name := metaPath(key, fi); isRefusal(v.root.Link(matches[0].path, name)) {
+			_ = v.root.Rename(matches[0].path, name)
 		}
 	}
 	return matches[0].meta, nil
@@ -91,14 +96,15 @@ func isTruncated(t, original time.Time) bool {
 	return slices.ContainsFunc(units, func(u time.Duration) bool { return t.Equal(original.Truncate(u)) })
 }
 
-// records returns the intact records of key, newest first, except those of writes in flight. It
+// findRecords returns the intact records of key, newest first, except those of writes in flight. It
 // also reports whether finding them was costly.
-func (d *volume) records(key string) (records []record, costly bool, err error) {
+func (v *volume) findRecords(key string) (records []record, costly bool, err error) {
 	dir, prefix := path.Split(metaPrefix(key))
-	names, err := d.listShard(path.Clean(dir))
+	names, err := v.listShard(path.Clean(dir))
 	if err != nil {
 		return nil, false, err
 	}
+
 	for _, name := range names {
 		version, ok := strings.CutPrefix(name, prefix)
 		if !ok {
@@ -108,56 +114,65 @@ func (d *volume) records(key string) (records []record, costly bool, err error) 
 		if _, err := fmt.Sscanf(version, "%x-%x-", &r.mtime, &r.size); err != nil {
 			continue
 		}
-		b, err := d.readSmall(r.path)
+
+		b, err := v.readSmall(r.path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, false, err
 		}
-		r.meta = parse(key, b)
+		r.meta = parseRecord(key, b)
 		if r.lastSum() == nil {
 			continue
 		}
-		if pending, err := d.isPending(r); err != nil {
+
+		if pending, err := v.isPending(r); err != nil {
 			return nil, false, err
 		} else if !pending {
 			records = append(records, r)
 		}
 	}
+
 	slices.SortFunc(records, func(a, b record) int { return cmp.Compare(b.mtime, a.mtime) })
 	return records, len(names) > maxShard, nil
 }
 
-func (d *volume) listShard(dir string) ([]string, error) {
-	fi, err := d.root.Stat(dir)
+// listShard returns the names in a folder of records. It caches them for as long as the folder
+// keeps its version.
+func (v *volume) listShard(dir string) ([]string, error) {
+	fi, err := v.root.Stat(dir)
 	if errors.Is(absent(err), fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	if s, ok := d.shards.Load(dir); ok && s.(*shard).version == version(fi) {
+
+	if s, ok := v.shards.Load(dir); ok && s.(*shard).version == version(fi) {
 		return s.(*shard).names, nil
 	}
+
 	settled := time.Since(fi.ModTime()) > clockTick // Any further change will change the time.
-	names, err := d.names(dir, 0)
+	names, err := v.readNames(dir, 0)
 	if err == nil && settled && len(names) <= maxShard {
-		d.shards.Store(dir, &shard{version(fi), names})
+		v.shards.Store(dir, &shard{version(fi), names})
 	}
 	return names, err
 }
 
-// isPending reports whether the content of a record is still waiting to be renamed.
-func (d *volume) isPending(r record) (_ bool, err error) {
+// isPending reports whether the content of a record is still waiting to be renamed. A record
+// without a Source is compared with all temporary files.
+func (v *volume) isPending(r record) (_ bool, err error) {
 	dir := ""
 	names := []string{r.Source}
-	if r.Source == "" { // An older release wrote the record.
+	if r.Source == "" { // An early build of release 0.1.0 wrote the record.
 		dir = tempDir
-		names, err = d.names(dir, 0)
+		names, err = v.readNames(dir, 0)
 	}
+
 	for _, name := range names {
 		name = path.Join(dir, name)
-		if fi, err := d.root.Lstat(name); err == nil && version(fi) == r.version {
+		if fi, err := v.root.Lstat(name); err == nil && version(fi) == r.version {
 			return true, nil
-		} else if err != nil && !errors.Is(d.absent(name, err), fs.ErrNotExist) {
+		} else if err != nil && !errors.Is(v.absent(name, err), fs.ErrNotExist) {
 			return false, err
 		}
 	}
@@ -166,21 +181,23 @@ func (d *volume) isPending(r record) (_ bool, err error) {
 
 // removeObsoleteRecords removes the records of key that belong neither to a write in flight nor to
 // the current file. It checks in that order, because a write turns the first into the second.
-func (d *volume) removeObsoleteRecords(key string) {
-	records, _, _ := d.records(key)
+func (v *volume) removeObsoleteRecords(key string) {
+	records, _, _ := v.findRecords(key)
 	if len(records) == 0 {
 		return
 	}
+
 	current := ""
-	if f, fi, err := d.openFile(key); err == nil {
+	if f, fi, err := v.openFile(key); err == nil {
 		current = version(fi)
 		f.Close()
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
+
 	for _, r := range records {
 		if r.version != current {
-			_ = d.root.Remove(r.path)
+			_ = v.root.Remove(r.path)
 		}
 	}
 }

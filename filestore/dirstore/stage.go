@@ -30,6 +30,7 @@ type staged struct {
 	extends  fs.FileInfo // the file that an Append has read
 }
 
+// create creates the temporary file, in the folder of the key if beside is set.
 func (st *staged) create(beside bool) (err error) {
 	st.meta.Source, st.file, err = st.vol.createTemp(st.meta.Key, beside)
 	if isNotDir(err) && beside {
@@ -48,11 +49,13 @@ func (st *staged) fill(ctx context.Context, r io.Reader, h hash.Hash, want *file
 	}
 	buf.Reset(nil)
 	putBuffers.Put(buf)
+
 	st.meta.SHA256 = h.Sum(nil)
 	return cmp.Or(err, expect.Check(want, n, st.meta.SHA256))
 }
 
-// hashingWriter hashes and writes at the same time.
+// hashingWriter hashes and writes at the same time. It does both in chunks, so that it stops soon
+// after its context ends.
 type hashingWriter struct {
 	ctx     context.Context
 	file    *os.File
@@ -68,12 +71,14 @@ func (w *hashingWriter) Write(b []byte) (int, error) {
 	} else {
 		wg.Go(func() { err = w.writeFile(b) })
 	}
+
 	for chunk := range slices.Chunk(b, putBuffer) {
 		if w.ctx.Err() == nil {
 			w.hash.Write(chunk)
 		}
 	}
 	wg.Wait()
+
 	if err := errors.Join(err, w.ctx.Err()); err != nil {
 		return 0, err
 	}
@@ -85,6 +90,7 @@ func (w *hashingWriter) writeFile(b []byte) error {
 		if w.ctx.Err() != nil {
 			break
 		}
+
 		n, err := w.file.Write(chunk)
 		if err != nil {
 			return err
@@ -97,7 +103,7 @@ func (w *hashingWriter) writeFile(b []byte) error {
 
 // seal makes the file and its record durable at the same time, and closes the file.
 func (st *staged) seal() (err error) {
-	d := st.vol
+	v := st.vol
 	f := st.file
 	if st.info, err = f.Stat(); err != nil {
 		return err
@@ -105,20 +111,22 @@ func (st *staged) seal() (err error) {
 	if err := st.inheritMode(); err != nil {
 		return err
 	}
+
 	var wg sync.WaitGroup
 	var syncErr error
 	wg.Go(func() { syncErr = f.Sync() })
-	err = d.writeRecord(st.meta, st.info)
+	err = v.writeRecord(st.meta, st.info)
 	wg.Wait()
 	if err := errors.Join(err, syncErr); err != nil {
 		return err
 	}
+
 	// A network file system may set the time only when the data reaches the server.
 	now, err := f.Stat()
 	if err == nil && version(now) != version(st.info) {
-		_ = d.root.Remove(metaPath(st.meta.Key, st.info))
+		_ = v.root.Remove(metaPath(st.meta.Key, st.info))
 		st.info = now
-		err = d.writeRecord(st.meta, now)
+		err = v.writeRecord(st.meta, now)
 	}
 	return errors.Join(err, f.Close())
 }
@@ -137,6 +145,7 @@ func (st *staged) inheritMode() error {
 			mode &= 0o707 | mode&0o007<<3 // Another group gets no more than everyone had.
 		}
 	}
+
 	if mode != st.info.Mode().Perm() {
 		if err := st.file.Chmod(mode); !isRefusal(err) {
 			return err
@@ -145,15 +154,18 @@ func (st *staged) inheritMode() error {
 	return nil
 }
 
-// moveBeside replaces a sealed file with a copy in the folder of its key.
+// moveBeside replaces a sealed file with a copy in the folder of its key, for a key into whose
+// mount the file cannot be renamed.
 func (st *staged) moveBeside() error {
 	first := *st
 	defer first.discard()
+
 	src, err := st.vol.root.Open(st.meta.Source)
 	if err != nil {
 		return err
 	}
 	defer src.Close()
+
 	if err := st.create(true); err != nil {
 		return err
 	}
@@ -168,6 +180,7 @@ func (st *staged) discard() {
 	if st == nil || st.file == nil {
 		return
 	}
+
 	_ = st.file.Close() // It may be closed already.
 	if st.info != nil {
 		st.vol.removeUnplacedRecord(st.meta.Key, st.info)
@@ -176,10 +189,10 @@ func (st *staged) discard() {
 }
 
 // removeUnplacedRecord removes the record of a failed write, unless the file may have got its name.
-func (d *volume) removeUnplacedRecord(key string, fi fs.FileInfo) {
-	now, err := d.root.Lstat(key)
-	if (err == nil && !os.SameFile(now, fi)) || (err != nil && errors.Is(d.absent(key, err), fs.ErrNotExist)) {
-		_ = d.root.Remove(metaPath(key, fi))
-		_ = d.root.Remove(sparePath(key, fi))
+func (v *volume) removeUnplacedRecord(key string, fi fs.FileInfo) {
+	now, err := v.root.Lstat(key)
+	if (err == nil && !os.SameFile(now, fi)) || (err != nil && errors.Is(v.absent(key, err), fs.ErrNotExist)) {
+		_ = v.root.Remove(metaPath(key, fi))
+		_ = v.root.Remove(sparePath(key, fi))
 	}
 }

@@ -26,75 +26,82 @@ const (
 func newTempName() string { return path.Join(tempDir, rand.Text()) }
 
 // createTemp creates a temporary file in tempDir or, if beside is set, in the folder of key.
-func (d *volume) createTemp(key string, beside bool) (name string, f *os.File, err error) {
+func (v *volume) createTemp(key string, beside bool) (name string, f *os.File, err error) {
 	name = newTempName()
 	if beside {
 		pointer := name + pointerSuffix
 		name = path.Join(path.Dir(key), besidePrefix+path.Base(name))
-		err = d.writeSmall(pointer, []byte(name))
+		err = v.writeSmall(pointer, []byte(name))
 	}
+
 	if err == nil {
-		f, err = d.create(name)
+		f, err = v.create(name)
 	}
 	if err != nil {
-		d.removeTemp(name)
+		v.removeTemp(name)
 	}
 	return name, f, err
 }
 
-func (d *volume) removeTemp(name string) {
-	if err := d.root.Remove(name); err != nil && !errors.Is(absent(err), fs.ErrNotExist) {
+// removeTemp removes a temporary file, and then its pointer file if it has one. The pointer stays
+// if the file does, so that sweep finds it.
+func (v *volume) removeTemp(name string) {
+	if err := v.root.Remove(name); err != nil && !errors.Is(absent(err), fs.ErrNotExist) {
 		return
 	}
 	if id, ok := strings.CutPrefix(path.Base(name), besidePrefix); ok {
-		_ = d.root.Remove(path.Join(tempDir, id+pointerSuffix))
+		_ = v.root.Remove(path.Join(tempDir, id+pointerSuffix))
 	}
 }
 
-// onOtherDevice reports whether key is below a nested mount of another file system.
-func (d *volume) onOtherDevice(key string) bool {
+// onOtherDevice reports whether key is below a nested mount of another file system. The nearest
+// folder of key that exists decides.
+func (v *volume) onOtherDevice(key string) bool {
 	for dir := path.Dir(key); dir != "."; dir = path.Dir(dir) {
-		if fi, err := d.root.Stat(dir); err == nil {
-			return fi.IsDir() && device(fi) != device(d.info)
+		if fi, err := v.root.Stat(dir); err == nil {
+			return fi.IsDir() && device(fi) != device(v.info)
 		}
 	}
 	return false
 }
 
 // maintain does the housekeeping that is due before a write.
-func (d *volume) maintain(ctx context.Context) {
-	if d.links.Load() == linksUnknown {
-		_ = d.prepare() // The write itself reports a lasting fault.
+func (v *volume) maintain(ctx context.Context) {
+	if v.links.Load() == linksUnknown {
+		_ = v.prepare() // The write itself reports a lasting fault.
 	}
-	last, now := d.swept.Load(), int64(time.Since(d.opened))
-	if now-last > int64(sweepInterval) && d.swept.CompareAndSwap(last, now) {
-		d.sweep(ctx, staleSpare)
+
+	last, now := v.swept.Load(), int64(time.Since(v.opened))
+	if now-last > int64(sweepInterval) && v.swept.CompareAndSwap(last, now) {
+		v.sweep(ctx, staleSpare)
 	}
 }
 
 // sweep removes the files of dead processes, and spares of at least the given age. Files that it
 // cannot remove are left for the next sweep.
-func (d *volume) sweep(ctx context.Context, spareAge time.Duration) {
+func (v *volume) sweep(ctx context.Context, spareAge time.Duration) {
 	for _, dir := range []string{tempDir, probeDir, checkDir} {
-		names, _ := d.names(dir, 0)
+		names, _ := v.readNames(dir, 0)
 		for _, name := range names {
 			if ctx.Err() != nil {
 				return
 			}
 			name = path.Join(dir, name)
+
 			maxAge := staleTemp
 			if strings.HasSuffix(name, spareSuffix) {
 				maxAge = spareAge
 			}
-			if fi, err := d.root.Lstat(name); err != nil || time.Since(fi.ModTime()) < maxAge {
+			if fi, err := v.root.Lstat(name); err != nil || time.Since(fi.ModTime()) < maxAge {
 				continue
 			}
+
 			if strings.HasSuffix(name, pointerSuffix) {
-				if b, _ := d.readSmall(name); strings.HasPrefix(path.Base(string(b)), besidePrefix) {
+				if b, _ := v.readSmall(name); strings.HasPrefix(path.Base(string(b)), besidePrefix) {
 					name = string(b)
 				}
 			}
-			d.removeTemp(name)
+			v.removeTemp(name)
 		}
 	}
 }

@@ -61,46 +61,52 @@ func openVolume(cfg Config) (*volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &volume{cfg: cfg, root: root, opened: time.Now()}
-	if d.info, err = root.Stat("."); err == nil {
-		err = errors.Join(d.detectLocal(), d.readIdentity())
+
+	v := &volume{cfg: cfg, root: root, opened: time.Now()}
+	if v.info, err = root.Stat("."); err == nil {
+		err = errors.Join(v.detectLocal(), v.readIdentity())
 	}
 	if err != nil {
-		return nil, errors.Join(err, d.close())
+		return nil, errors.Join(err, v.close())
 	}
-	return d, nil
+	return v, nil
 }
 
 // prepare creates the store's own folders and ID, and tests writing and hard links. If the test of
 // hard links is inconclusive, the next write calls prepare again.
-func (d *volume) prepare() error {
+func (v *volume) prepare() error {
 	for _, dir := range []string{tempDir, metaDir, probeDir, checkDir} {
-		if err := d.makeDir(dir, false); err != nil {
+		if err := v.makeDir(dir, false); err != nil {
 			return err
 		}
 	}
+
+	// The file that tests writing and links has random content, so it then serves as the ID.
 	name := newTempName()
-	defer d.root.Remove(name)
-	if err := d.writeSmall(name, []byte(rand.Text())); err != nil {
+	defer v.root.Remove(name)
+	if err := v.writeSmall(name, []byte(rand.Text())); err != nil {
 		return err
 	}
+
 	links := int32(linksWork)
-	publish := d.root.Link
-	switch err := d.root.Link(name, name+"-link"); {
+	publish := v.root.Link
+	switch err := v.root.Link(name, name+"-link"); {
 	case err == nil || errors.Is(err, fs.ErrExist): // NFS may have sent the request twice.
-		_ = d.root.Remove(name + "-link")
+		_ = v.root.Remove(name + "-link")
 	case isRefusal(err):
-		links, publish = linksUnsupported, d.root.Rename
+		links, publish = linksUnsupported, v.root.Rename
 	default:
 		return nil
 	}
-	if _, err := d.root.Lstat(dirIDFile); errors.Is(err, fs.ErrNotExist) {
+
+	if _, err := v.root.Lstat(dirIDFile); errors.Is(err, fs.ErrNotExist) {
 		if err := publish(name, dirIDFile); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}
-	d.links.Store(links)
-	return d.readIdentity()
+
+	v.links.Store(links)
+	return v.readIdentity()
 }
 
 // isRefusal reports whether err means that the file system does not offer an operation.
@@ -109,9 +115,9 @@ func isRefusal(err error) bool {
 		isInvalid(err) || isCrossDevice(err)
 }
 
-func (d *volume) close() error {
-	if d.top == nil {
-		return d.root.Close()
+func (v *volume) close() error {
+	if v.top == nil {
+		return v.root.Close()
 	}
-	return errors.Join(d.root.Close(), d.top.Close())
+	return errors.Join(v.root.Close(), v.top.Close())
 }

@@ -27,15 +27,17 @@ func Open() *filestore.Store {
 	return filestore.New(&driver{objects: map[string]object{}})
 }
 
+// object is a stored object. Its content never changes, so readers need no lock.
 type object struct {
 	filestore.Object
 	content []byte
 }
 
+// driver implements filestore.Driver, and none of the optional interfaces.
 type driver struct {
 	mu      sync.RWMutex
 	objects map[string]object
-	version uint64
+	version uint64 // counts the writes, and gives each its Version
 }
 
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
@@ -45,10 +47,13 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if err != nil {
 		return filestore.Object{}, err
 	}
+
 	sum := sha256.Sum256(content)
 	if err := expect.Check(opts, int64(len(content)), sum[:]); err != nil {
 		return filestore.Object{}, err
 	}
+
+	// The conditions are checked and the object is stored under one lock, which makes Put atomic.
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	old, exists := d.objects[key]
@@ -61,6 +66,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if err := d.checkNestingLocked(key); err != nil {
 		return filestore.Object{}, err
 	}
+
 	d.version++
 	o := opts.Object(key)
 	o.Size = int64(len(content))
@@ -81,6 +87,7 @@ func (d *driver) checkNestingLocked(key string) error {
 			}
 		}
 	}
+
 	for other := range d.objects {
 		if strings.HasPrefix(other, key+"/") {
 			return fmt.Errorf("%w: there are objects below it", filestore.ErrInvalidKey)
@@ -129,6 +136,7 @@ func (d *driver) Delete(_ context.Context, key string) error {
 
 func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
 	return func(yield func(filestore.Object, error) bool) {
+		// The loop body may call the store, so the objects are collected before any is yielded.
 		d.mu.RLock()
 		found := make([]filestore.Object, 0, len(d.objects))
 		for key, o := range d.objects {
@@ -137,6 +145,7 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 			}
 		}
 		d.mu.RUnlock()
+
 		slices.SortFunc(found, func(a, b filestore.Object) int { return strings.Compare(a.Key, b.Key) })
 		last := ""
 		for _, o := range found {
@@ -144,6 +153,9 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 				yield(filestore.Object{}, err)
 				return
 			}
+
+			// The keys of one folder are adjacent, so comparing with the last folder yields it
+			// once.
 			if delimiter != "" {
 				if i := strings.Index(o.Key[len(prefix):], delimiter); i >= 0 {
 					o = filestore.Object{Key: o.Key[:len(prefix)+i+len(delimiter)]}
@@ -166,6 +178,7 @@ func (d *driver) Capabilities() filestore.Capabilities {
 
 func (d *driver) Close() error { return nil }
 
+// clone returns a copy of o that the caller may change.
 func clone(o filestore.Object) filestore.Object {
 	o.SHA256 = bytes.Clone(o.SHA256)
 	o.Metadata = maps.Clone(o.Metadata)

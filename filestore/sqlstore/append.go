@@ -18,7 +18,7 @@ import (
 type predecessor struct {
 	filestore.Object
 	start  hash.Hash // of the first Size bytes of the upload
-	hashed int64
+	hashed int64     // how many of those bytes have arrived
 }
 
 // findPredecessor returns nil unless key has that version, and it is in chunks.
@@ -26,6 +26,7 @@ func findPredecessor(ctx context.Context, db database, key, version string) (*pr
 	if version == "" {
 		return nil, nil
 	}
+
 	r, err := db.find(ctx, key, "NULL")
 	switch {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
@@ -36,8 +37,8 @@ func findPredecessor(ctx context.Context, db database, key, version string) (*pr
 	return &predecessor{Object: r.Object, start: sha256.New()}, nil
 }
 
-// compare takes the next bytes of the upload.
-func (p *predecessor) compare(content []byte) {
+// hashNext takes the next bytes of the upload, and hashes those within the predecessor's size.
+func (p *predecessor) hashNext(content []byte) {
 	n := min(int64(len(content)), p.Size-p.hashed)
 	p.start.Write(content[:n])
 	p.hashed += n
@@ -51,11 +52,13 @@ func (p *predecessor) isPrefix() bool { return bytes.Equal(p.start.Sum(nil), p.S
 //
 // It runs within Put, so that writers cannot outrun it, and so that it does not interfere with the
 // caller's next SQLite transaction. If release 0.1.3 may be reading the chunks, it leaves them to
-// the trimmer.
+// the trimmer. If a store may be open that neither follows links nor records its downloads, it does
+// nothing.
 func (d *driver) freePredecessor(ctx context.Context, old *predecessor, successor string) error {
 	if d.canary.keep {
 		return nil
 	}
+
 	m, err := readMarkers(ctx, d.db)
 	if !m.allFollowLinks && !m.othersRecord {
 		return err
@@ -77,6 +80,7 @@ func (d *driver) freePredecessor(ctx context.Context, old *predecessor, successo
 		return err
 	}
 
+	// A store of release 0.1.3 cannot follow the link, so the trimmer decides when the chunks go.
 	chunks := (old.Size + chunkSize - 1) / chunkSize
 	if !m.allFollowLinks {
 		d.trimmer.add(keptCopy{version: old.Version, chunks: chunks, replaced: time.Now(), replacedMicros: m.now})

@@ -28,15 +28,18 @@ type canary struct {
 	suspension lease // has no version while none is needed
 }
 
-// tend places the canary if it is missing, and makes this store known to the others. The canary of
-// new tables counts as old at once, because no other store can have been reading them.
-func (c *canary) tend(ctx context.Context, newTables bool) {
+// maintain places the canary if it is missing, and makes this store known to the others. The canary
+// of new tables counts as old at once, because no other store can have been reading them.
+func (c *canary) maintain(ctx context.Context, newTables bool) {
 	ctx = connbudget.Housekeeping(ctx)
 	m, err := readMarkers(ctx, c.db)
 	if err != nil {
 		return
 	}
 
+	// The canary of 0.1.3 stays, under a suspension, while the trimmer needs it. Otherwise it is
+	// deleted, which stops the early deletions of that release, and only then does the suspension
+	// end.
 	needsOldCanary := !c.keep && !m.allFollowLinks
 	if needsOldCanary && len(m.oldCanaries) > 0 {
 		c.suspend(ctx)

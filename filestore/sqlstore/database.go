@@ -17,15 +17,15 @@ import (
 // return as soon as their context ends, while the statement may still be using its arguments.
 type database struct {
 	*expiring.Table
-	background bool           // exec and query are housekeeping, and wait for their turn
-	bulk       chan time.Time // holds the time at which the next bulk write may begin
-	reading    *health.Progress
-	writing    *health.Progress
-	written    *atomic.Bool // a write has succeeded, apart from those in the background
+	background bool             // exec and query are housekeeping, and run one at a time
+	bulk       chan time.Time   // holds the time at which the next bulk write may begin
+	reading    *health.Progress // the program's reads, for Store.Check
+	writing    *health.Progress // the program's writes, for Store.Check
+	written    *atomic.Bool     // a write has succeeded, apart from those in the background
 }
 
-// marked returns the context for a statement of db.
-func (db database) marked(ctx context.Context) context.Context {
+// statementContext returns the context for a statement of db.
+func (db database) statementContext(ctx context.Context) context.Context {
 	if db.background {
 		return connbudget.Sweep(ctx)
 	}
@@ -38,6 +38,7 @@ func (db database) paced(ctx context.Context, size int, write func() (bool, erro
 	if db.Dialect != dialect.SQLite || size < chunkSize/8 {
 		return write()
 	}
+
 	select {
 	case <-ctx.Done():
 		return false, ctx.Err()
@@ -73,13 +74,14 @@ func (db database) awaitWrite(ctx context.Context, fn func(context.Context) (boo
 			}
 		}()
 	}
+
 	return connbudget.Await(ctx, statementTimeout, fn)
 }
 
 // exec runs a statement on its own and reports whether it changed a row.
 func (db database) exec(ctx context.Context, query string, args ...any) (bool, error) {
 	return db.awaitWrite(ctx, func(ctx context.Context) (changed bool, err error) {
-		ctx = db.marked(ctx)
+		ctx = db.statementContext(ctx)
 		err = db.Retry(ctx, func(q expiring.Querier) error {
 			if db.Dialect == dialect.SQLite && connbudget.IsHousekeeping(ctx) {
 				conn, err := q.(connbudget.Pool).DB.Conn(ctx)
@@ -90,6 +92,7 @@ func (db database) exec(ctx context.Context, query string, args ...any) (bool, e
 				defer shortenBusyTimeout(ctx, conn)()
 				q = conn
 			}
+
 			changed, err = db.affects(ctx, q, query, args...)
 			return err
 		})
@@ -97,14 +100,16 @@ func (db database) exec(ctx context.Context, query string, args ...any) (bool, e
 	})
 }
 
-// shortenBusyTimeout leaves the waiting to Retry. A write that waits inside SQLite keeps its
-// connection, and without WAL locks out readers, although the lock's owner may be reading a file.
+// shortenBusyTimeout makes SQLite wait only briefly for its lock on conn, and so leaves the waiting
+// to Retry. A write that waits inside SQLite keeps its connection, and without WAL locks out
+// readers, although the lock's owner may be reading a file.
 func shortenBusyTimeout(ctx context.Context, conn *sql.Conn) (restore func()) {
 	ctx = context.WithoutCancel(ctx)
 	millis := "0"
 	if conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&millis) != nil || millis == "0" {
 		return func() {}
 	}
+
 	_, _ = conn.ExecContext(ctx, `PRAGMA busy_timeout=5`)
 	return func() { _, _ = conn.ExecContext(ctx, `PRAGMA busy_timeout=`+millis) }
 }
@@ -124,13 +129,13 @@ func (db database) decide(ctx context.Context, w write) (bool, error) {
 func query[T any](
 	ctx context.Context, db database, scan func(*sql.Rows) (T, error), query string, args ...any,
 ) (_ []T, err error) {
-	if !connbudget.IsBackground(db.marked(ctx)) {
+	if !connbudget.IsBackground(db.statementContext(ctx)) {
 		db.reading.Begin()
 		defer func() { db.reading.End(err) }()
 	}
 
 	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (all []T, err error) {
-		ctx = db.marked(ctx)
+		ctx = db.statementContext(ctx)
 		err = db.Retry(ctx, func(q expiring.Querier) error {
 			all = nil
 			return connbudget.Query(ctx, q, db.SQL(query), args, func(rows *sql.Rows) error {

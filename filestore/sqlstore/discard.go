@@ -10,7 +10,8 @@ import (
 // discardWait is how long Put waits for the chunks of a failed upload to be deleted.
 const discardWait = 10 * time.Second
 
-// Close waits for that in closeSteps steps, so that a stall of the process uses up only one.
+// Close waits for such a deletion in closeSteps steps of closeStep each, so that a stall of the
+// process uses up only one.
 const closeSteps, closeStep = 10, 100 * time.Millisecond
 
 // cleanupContext returns a context that ends after leaseTime, or a second after Close is called.
@@ -33,6 +34,7 @@ func (d *driver) cleanupContext() (context.Context, context.CancelFunc) {
 func (d *driver) discard(ctx context.Context, version []byte) {
 	waiting, stopWaiting := context.WithTimeout(ctx, discardWait)
 	defer stopWaiting()
+
 	d.spawn(func() {
 		ctx, cancel := d.cleanupContext()
 		defer cancel()
@@ -41,6 +43,7 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 			d.sweeper.warn(err)
 		}
 		stopWaiting()
+
 		for n := 0; err != nil && ctx.Err() == nil; n++ {
 			if backoff.Sleep(d.open, backoff.Delay(n, time.Second, time.Minute)) != nil {
 				return
@@ -49,5 +52,6 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 			err = d.sweeper.deleteChunks(ctx, 1, version)
 		}
 	})
+
 	<-waiting.Done()
 }

@@ -20,6 +20,7 @@ type openVersion struct {
 	lease   atomic.Pointer[lease] // of that version, or of a longer one that has its content now
 }
 
+// open returns a reader for the bytes from start up to end.
 func (v *openVersion) open(start, end int64) io.ReadCloser {
 	return &download{openVersion: v, pos: start, end: end}
 }
@@ -32,6 +33,7 @@ func (v *openVersion) readChunk(n int64) ([]byte, error) {
 		return nil, err
 	}
 
+	// Only a chunk of a longer version may have more bytes than this version needs.
 	got := int64(len(c.content))
 	want := min(chunkSize, v.size-n*chunkSize)
 	tooLong := got > want && string(c.version) == v.version
@@ -39,6 +41,7 @@ func (v *openVersion) readChunk(n int64) ([]byte, error) {
 		return nil, fmt.Errorf("%w: chunk %d has %d bytes", filestore.ErrCorrupt, n, got)
 	}
 
+	// The next chunk is looked for where this one was found, and that version's lease is renewed.
 	l.version = c.version
 	_ = l.renew(v.ctx, v.db) // A database that takes no writes can still serve the file.
 	v.lease.Store(&l)

@@ -18,6 +18,8 @@ func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error)
 	return r.Object, err
 }
 
+// find returns the row of key, or fs.ErrNotExist. content is the SQL expression for row.content:
+// "content", or "NULL" to leave it out.
 func (db database) find(ctx context.Context, key, content string) (row, error) {
 	rows, err := query(ctx, db, scanRow, selectRows+content+` FROM nines_files WHERE name=?`, []byte(key))
 	switch {
@@ -38,15 +40,18 @@ func (d *driver) Get(
 	if err != nil {
 		return nil, filestore.Object{}, err
 	}
+
 	start, end := min(opts.Offset, r.Size), r.Size
 	if opts.Length > 0 {
 		end = start + min(opts.Length, end-start)
 	}
+
 	if r.Size > chunkSize {
 		v := &openVersion{ctx: ctx, db: d.db, version: r.Version, size: r.Size}
 		v.lease.Store(new(newLease(r.Version)))
 		return v.open(start, end), r.Object, nil
 	}
+
 	if int64(len(r.content)) != r.Size {
 		return nil, filestore.Object{}, fmt.Errorf("%w: the row has %d of %d bytes",
 			filestore.ErrCorrupt, len(r.content), r.Size)
@@ -65,6 +70,7 @@ func (d *driver) ListAfter(
 	const pageSize = 256
 	// beyond follows all names that start with a prefix.
 	beyond := func(prefix string) string { return prefix + strings.Repeat("\xff", filestore.MaxKey) }
+
 	return func(yield func(filestore.Object, error) bool) {
 		for from := max(prefix, after+"\x00"); ; {
 			page, err := query(ctx, d.db, scanRow,
@@ -74,10 +80,13 @@ func (d *driver) ListAfter(
 				yield(filestore.Object{}, err)
 				return
 			}
+
 			for _, r := range page {
 				if r.Key < from {
 					continue // Its folder has been yielded.
 				}
+
+				// Appending a NUL byte gives the first name that sorts after a key.
 				from = r.Key + "\x00"
 				if i := strings.Index(r.Key[len(prefix):], "/"); i >= 0 && delimiter != "" {
 					r.Object = filestore.Object{Key: r.Key[:len(prefix)+i+1]}
@@ -87,6 +96,7 @@ func (d *driver) ListAfter(
 					return
 				}
 			}
+
 			if len(page) < pageSize {
 				return
 			}

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	leaseTime     = time.Hour
-	renewInterval = 5 * time.Minute
-	sweepInterval = 10 * time.Minute
-	sweepBatch    = 32 // chunks in one statement
+	leaseTime     = time.Hour        // how long unused chunks stay after their last use
+	renewInterval = 5 * time.Minute  // between two renewals by a writer or reader
+	sweepInterval = 10 * time.Minute // between two sweeps of one store
+	sweepBatch    = 32               // chunks in one statement
 )
 
 // A lease keeps the chunks of a version that no file names: one that is still being written, or
@@ -25,6 +25,7 @@ type lease struct {
 
 func newLease(version string) lease { return lease{[]byte(version), time.Now()} }
 
+// create inserts the row of the lease. name is the key of the file, or the name of a marker.
 func (l *lease) create(ctx context.Context, db database, name string) error {
 	_, err := db.exec(ctx, `INSERT INTO nines_file_versions (version,name,expires_us)
 		VALUES (?,?,{now}+?)`, l.version, []byte(name), leaseTime.Microseconds())
@@ -53,6 +54,8 @@ type sweeper struct {
 	log *slog.Logger
 }
 
+// run sweeps at once and then about once per sweepInterval, until ctx ends. Between two sweeps it
+// maintains the canary.
 func (s sweeper) run(ctx context.Context, c *canary) {
 	for {
 		err := s.sweep(ctx)
@@ -65,7 +68,7 @@ func (s sweeper) run(ctx context.Context, c *canary) {
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
 		}
-		c.tend(ctx, false)
+		c.maintain(ctx, false)
 	}
 }
 
@@ -88,8 +91,12 @@ func (s sweeper) sweep(ctx context.Context) error {
 		err = rows.Scan(&d.version, &d.leased, &d.named)
 		return d, err
 	}
+
 	// The canaries look expired. That of release 0.1.3 has an expiry of zero.
 	const expired = `expires_us<0 OR expires_us>0 AND expires_us<={now} AND version NOT BETWEEN ? AND ?`
+
+	// Besides the expired versions, the query selects those whose expiry contradicts nines_files: a
+	// named version with an expiry, and an unnamed one without.
 	for {
 		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL,`+isNamed+`
 			FROM nines_file_versions
@@ -98,6 +105,7 @@ func (s sweeper) sweep(ctx context.Context) error {
 		if err != nil || len(page) == 0 {
 			return err
 		}
+
 		for _, d := range page {
 			switch {
 			case d.named:
@@ -124,6 +132,7 @@ func (s sweeper) remove(ctx context.Context, version []byte) error {
 	if err != nil || !ended {
 		return err
 	}
+
 	err = s.deleteChunks(ctx, sweepBatch, version)
 	if err == nil {
 		_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, version)
@@ -140,6 +149,7 @@ func (s sweeper) deleteChunks(ctx context.Context, batch int64, version []byte) 
 		if err != nil || len(first) == 0 {
 			return err
 		}
+
 		_, err = s.db.paced(ctx, chunkSize, func() (bool, error) {
 			return s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE version=? AND n<?`,
 				version, first[0]+batch)
@@ -147,7 +157,8 @@ func (s sweeper) deleteChunks(ctx context.Context, batch int64, version []byte) 
 		if err != nil {
 			return err
 		}
-		// The rest leaves the database to others.
+
+		// Pausing for as long as the batch took leaves the database to others half of the time.
 		if err := backoff.Sleep(ctx, time.Since(began)); err != nil {
 			return err
 		}

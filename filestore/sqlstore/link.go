@@ -37,6 +37,9 @@ func followLinks(ctx context.Context, db database, version []byte, n int64) (chu
 		err = rows.Scan(&c.version, &c.content)
 		return c, err
 	}
+
+	// A chain of more than maxLinks takes further queries, each from the version that the last one
+	// reached.
 	for {
 		found, err := query(ctx, db, scan, selectLinkedChunk, version, []byte(linkPrefix), n)
 		if err != nil || len(found) == 0 {

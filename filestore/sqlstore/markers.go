@@ -41,6 +41,7 @@ type markers struct {
 	othersRecord bool
 }
 
+// readMarkers reads all marker rows with one query. After an error, the result allows no deletion.
 func readMarkers(ctx context.Context, db database) (markers, error) {
 	type marker struct {
 		version     string
@@ -50,6 +51,7 @@ func readMarkers(ctx context.Context, db database) (markers, error) {
 		err = rows.Scan(&r.version, &r.expiry, &r.now)
 		return r, err
 	}
+
 	found, err := query(ctx, db, scan,
 		`SELECT version,COALESCE(expires_us,-1),{now} FROM nines_file_versions WHERE version<?`, []byte("!~"))
 	if err != nil {
@@ -73,6 +75,7 @@ func readMarkers(ctx context.Context, db database) (markers, error) {
 			m.firstHold = min(m.firstHold, r.expiry-leaseTime.Microseconds())
 		}
 	}
+
 	m.othersRecord = len(m.oldCanaries) > 0 && !quarantined
 	return m, nil
 }

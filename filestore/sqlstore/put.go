@@ -23,6 +23,7 @@ var buffers = sync.Pool{New: func() any { return new([chunkSize + 1]byte) }}
 var errChunksLost = errors.New("the database no longer has the start of the upload, " +
 	"because its source paused for too long or a failover lost it: send the file again")
 
+// Put receives the content, publishes it, and after an append frees the shorter version.
 func (d *driver) Put(
 	ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions,
 ) (filestore.Object, error) {
@@ -42,6 +43,7 @@ func (d *driver) Put(
 		defer d.noteChange(ctx)
 	}
 	if err != nil {
+		// Chunks that a commit may have published are left to the sweep.
 		if u.chunks > 0 && !u.mayCommit.Load() {
 			d.discard(ctx, u.lease.version)
 		}
@@ -50,6 +52,7 @@ func (d *driver) Put(
 
 	buffers.Put(buf)
 	u.Modified = time.Now()
+
 	if u.old != nil && u.old.isPrefix() {
 		err = d.freePredecessor(ctx, u.old, u.Version)
 		if err != nil && ctx.Err() == nil {
@@ -109,6 +112,8 @@ func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
 	return nil
 }
 
+// writeChunk stores the next chunk. Before the first, it looks for a predecessor and takes the
+// lease that keeps the sweep away from the chunks.
 func (u *upload) writeChunk(ctx context.Context, content []byte) error {
 	if u.chunks == 0 {
 		old, err := findPredecessor(ctx, u.db, u.Key, u.opts.IfMatch)
@@ -126,7 +131,7 @@ func (u *upload) writeChunk(ctx context.Context, content []byte) error {
 		return err
 	}
 	if u.old != nil {
-		u.old.compare(content)
+		u.old.hashNext(content)
 	}
 
 	// No sweep would find a chunk that was stored after a failover had lost the lease.
@@ -149,6 +154,7 @@ func (u *upload) publish(ctx context.Context) error {
 		conflict = fs.ErrExist
 	}
 
+	// A small file is one row, which one statement writes.
 	if u.chunks == 0 {
 		written, err := u.db.paced(ctx, len(u.content), func() (bool, error) {
 			return u.db.decide(ctx, u.writeRow)
@@ -159,6 +165,8 @@ func (u *upload) publish(ctx context.Context) error {
 		return err
 	}
 
+	// For a file in chunks, one transaction ends the lease, provided that all chunks are still
+	// there, and writes the row.
 	_, err := u.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
 		return true, u.db.Transact(ctx, func(q expiring.Querier) error {
 			u.mayCommit.Store(false) // Transact repeats only a transaction that had no effect.
@@ -192,6 +200,7 @@ func (u *upload) publish(ctx context.Context) error {
 	return err
 }
 
+// writeRow writes the file's row in nines_files, and reports whether the condition of u.opts held.
 func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error) {
 	statement := `INSERT INTO nines_files (version,size,sha256,modified_us,attributes,content,name)
 		VALUES (?,?,?,{now},?,?,?)`
@@ -221,6 +230,8 @@ func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error)
 	if u.db.Dialect == dialect.MySQL && dialect.Is(err, dialect.Duplicate) {
 		return false, nil
 	}
+
+	// A write without a condition has succeeded, whatever count of rows the database reports.
 	unconditionalSuccess := err == nil && !u.opts.IfAbsent && u.opts.IfMatch == ""
 	return written || unconditionalSuccess, err
 }

@@ -19,6 +19,7 @@ type row struct {
 // selectRows selects what scanRow needs, but for the last column: content, or NULL.
 const selectRows = `SELECT name,version,size,sha256,modified_us,attributes,`
 
+// metadataPrefix precedes the names of Object.Metadata in the column attributes.
 const metadataPrefix = "meta."
 
 // headers returns the fields of o by their names in the column attributes.
@@ -44,6 +45,7 @@ func encodeAttributes(o filestore.Object) []byte {
 	return []byte(values.Encode())
 }
 
+// scanRow scans a row that selectRows has selected.
 func scanRow(rows *sql.Rows) (r row, err error) {
 	var modified int64
 	var attributes string
@@ -51,11 +53,13 @@ func scanRow(rows *sql.Rows) (r row, err error) {
 	if err != nil {
 		return row{}, err
 	}
+
 	r.Modified = time.UnixMicro(modified)
 	values, err := url.ParseQuery(attributes)
 	if err != nil {
 		return row{}, fmt.Errorf("%w: the attributes of %q: %w", filestore.ErrCorrupt, r.Key, err)
 	}
+
 	for name, field := range headers(&r.Object) {
 		*field = values.Get(name)
 	}

@@ -91,9 +91,9 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	d.canary = &canary{db: d.db, keep: cfg.KeepUnused}
 
 	// Other stores must know of this one before its first download.
-	tending, cancel := context.WithTimeout(ctx, canaryTimeout)
+	maintaining, cancel := context.WithTimeout(ctx, canaryTimeout)
 	defer cancel()
-	d.canary.tend(tending, table.Created)
+	d.canary.maintain(maintaining, table.Created)
 	d.canary.db = background
 
 	d.open, d.stop = context.WithCancel(connbudget.Housekeeping(context.WithoutCancel(ctx)))
@@ -109,6 +109,7 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	return filestore.New(d), nil
 }
 
+// driver implements filestore.Driver. The embedded meter makes it a usage.Meter.
 type driver struct {
 	*meter
 	db      database
@@ -141,6 +142,7 @@ func (d *driver) Delete(ctx context.Context, key string) error {
 	if err == nil && !deleted {
 		return fs.ErrNotExist
 	}
+
 	d.noteChange(ctx)
 	return err
 }

@@ -44,6 +44,7 @@ type keptCopy struct {
 	replacedMicros int64 // by the database's clock
 }
 
+// add hands a copy to the trimmer.
 func (t *trimmer) add(c keptCopy) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,6 +52,7 @@ func (t *trimmer) add(c keptCopy) {
 	wake.Send(t.added)
 }
 
+// forget drops the copies that which selects, without deleting their chunks.
 func (t *trimmer) forget(which func(keptCopy) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,10 +71,11 @@ func (t *trimmer) excess() (copies []keptCopy, chunks int64) {
 	return slices.Clone(t.copies), chunks - allowance/chunkSize
 }
 
+// run trims while the copies exceed the allowance, and otherwise waits for a new copy.
 func (t *trimmer) run(ctx context.Context) {
-	for rest := trimInterval; backoff.Sleep(ctx, rest) == nil; {
+	for pause := trimInterval; backoff.Sleep(ctx, pause) == nil; {
 		t.forget(func(c keptCopy) bool { return time.Since(c.replaced) > trimTimeout })
-		rest = trimInterval
+		pause = trimInterval
 
 		copies, excess := t.excess()
 		if excess <= 0 {
@@ -85,7 +88,7 @@ func (t *trimmer) run(ctx context.Context) {
 
 		if err := t.trim(ctx, copies, excess); err != nil && ctx.Err() == nil {
 			t.sweeper.warn(err)
-			rest = 10 * time.Second
+			pause = 10 * time.Second
 		}
 	}
 }
@@ -147,6 +150,7 @@ func (t *trimmer) remove(ctx context.Context, copies []keptCopy) error {
 	statement := fmt.Sprintf(`DELETE FROM nines_file_chunks WHERE %[1]s AND n<? AND version IN
 		(SELECT v.version FROM nines_file_versions v WHERE v.%[1]s AND SUBSTR(v.name,1,%[2]d)=?)`,
 		among, len(linkPrefix))
+
 	db := t.sweeper.db
 	for n := int64(0); n < longest; n += sweepBatch {
 		args := slices.Concat(versions, []any{n + sweepBatch}, versions, []any{[]byte(linkPrefix)})

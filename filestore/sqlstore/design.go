@@ -1,0 +1,32 @@
+package sqlstore
+
+// How the package is organized
+//
+// nines_files has a row for each file, which names its current version and holds the content of a
+// small file. The content of a larger file is in nines_file_chunks, under its version, and that
+// version has a row in nines_file_versions. The column expires_us of that row decides how long the
+// chunks stay:
+//
+//	NULL            published. Once no file names the version, a sweep starts its lease.
+//	in the future   leased: it is being written, or was replaced and may still be read.
+//	in the past     expired. A sweep deletes it unless a file names it.
+//	negative        a sweep is deleting it, and nothing can renew or publish it.
+//
+// Replacing or deleting a file therefore removes no chunks. Only an append does, because the new
+// version has all the old bytes. It leaves a link, which readers of the old version follow.
+// Releases 0.1.2 and 0.1.3 cannot follow links, so marker rows show whether one of them is in use.
+//
+// Files:
+//
+//	sqlstore.go   Config, Open, the driver, Delete and the background tasks
+//	database.go   running statements, with retries, timeouts and pacing for SQLite
+//	row.go        a row of nines_files
+//	put.go        Put; discard.go deletes the chunks of one that has failed
+//	get.go        Get, Stat and List; download.go reads chunks
+//	lease.go      leases, and the sweep that deletes expired versions
+//	append.go     recognizing an append and freeing the shorter version; link.go follows links
+//	meter.go      the size of the store, for Stats and Check
+//	markers.go    the marker rows; canary.go maintains this store's own
+//	trim.go       limiting the copies that appends leave beside release 0.1.3
+//
+// The tests are in internal/servers.

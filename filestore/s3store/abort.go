@@ -23,9 +23,11 @@ type aborts struct {
 	closed bool
 }
 
+// start runs fn in a goroutine. close waits for it, unless close was called first.
 func (a *aborts) start(fn func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	wg := &a.wg
 	if a.closed {
 		wg = new(sync.WaitGroup) // Close is already waiting or has returned.
@@ -48,10 +50,12 @@ func (d *driver) abort(ctx context.Context, key, id string, sending *sync.WaitGr
 	d.aborts.start(func() {
 		defer done()
 		sending.Wait()
+
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 		defer cancel()
 		_ = d.core.AbortMultipartUpload(ctx, d.cfg.Bucket, d.key(key), id)
 	})
+
 	<-wait.Done()
 }
 

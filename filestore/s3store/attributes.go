@@ -37,6 +37,7 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 		ContentLanguage:    header("Content-Language"),
 		ContentEncoding:    encodingOf(i),
 	}
+
 	for name, value := range i.UserMetadata {
 		switch name = strings.ToLower(name); name {
 		case metaSHA256:
@@ -47,7 +48,7 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 			o.ContentType = ""
 		case metaExpires:
 			o.Expires = value
-		case metaPut:
+		case metaPut: // It is hidden from the application.
 		default:
 			if o.Metadata == nil {
 				o.Metadata = map[string]string{}
@@ -55,6 +56,7 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 			o.Metadata[name] = toUTF8(filestore.DecodeMetadata(value))
 		}
 	}
+
 	return o
 }
 
@@ -77,6 +79,7 @@ func toUTF8(value string) string {
 }
 
 // options returns the client's options for a request that creates an object or starts an upload.
+// sum is the SHA-256 to record, or nil.
 func (d *driver) options(opts *filestore.PutOptions, sum []byte) minio.PutObjectOptions {
 	m := make(map[string]string, len(opts.Metadata)+3)
 	for name, value := range opts.Metadata {
@@ -86,16 +89,21 @@ func (d *driver) options(opts *filestore.PutOptions, sum []byte) minio.PutObject
 		}
 		m["x-amz-meta-"+name] = value // The client would send a bare "expires" as a real header.
 	}
+
 	if sum != nil {
 		m[metaSHA256] = hex.EncodeToString(sum)
 	}
 	if opts.ContentType == "" {
 		m[metaUntyped] = "1"
 	}
+
+	// The client sends Expires only as a date, so a value that would not survive that goes into the
+	// metadata.
 	expires, _ := time.Parse(http.TimeFormat, opts.Expires)
 	if opts.Expires != "" && (expires.IsZero() || expires.Format(http.TimeFormat) != opts.Expires) {
 		m[metaExpires] = filestore.EncodeMetadata(opts.Expires)
 	}
+
 	return minio.PutObjectOptions{
 		UserMetadata:         m,
 		ContentType:          opts.ContentType,
@@ -110,13 +118,14 @@ func (d *driver) options(opts *filestore.PutOptions, sum []byte) minio.PutObject
 	}
 }
 
-// stored describes an object that has just been written.
-func stored(key string, info minio.UploadInfo, n int64, sum []byte, opts *filestore.PutOptions) filestore.Object {
+// writtenObject describes an object that has just been written.
+func writtenObject(key string, info minio.UploadInfo, n int64, sum []byte, opts *filestore.PutOptions) filestore.Object {
 	o := opts.Object(key)
 	o.Size = n
 	o.SHA256 = sum
 	o.Version = strings.Trim(info.ETag, `"`)
 	o.Modified = info.LastModified
+
 	if o.Modified.IsZero() {
 		o.Modified = time.Now()
 	}

@@ -19,6 +19,7 @@ func (t sentBodies) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return t.next.RoundTrip(r)
 	}
+
 	body := &sentBody{ReadCloser: r.Body, closed: make(chan struct{})}
 	out := *r
 	out.Body = body
@@ -26,6 +27,7 @@ func (t sentBodies) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err == nil && !isRetryable(res.StatusCode) {
 		return res, nil
 	}
+
 	timer := time.NewTimer(bodyCloseTimeout)
 	defer timer.Stop()
 	select {
@@ -46,6 +48,7 @@ func isRetryable(status int) bool {
 	return status >= http.StatusInternalServerError
 }
 
+// sentBody is the body of a request. Its channel is closed when the transport has closed the body.
 type sentBody struct {
 	io.ReadCloser
 	once   sync.Once

@@ -32,6 +32,7 @@ func newBuffer(n int64) []byte {
 		}
 	}
 	class.Unlock()
+
 	return make([]byte, n)
 }
 
@@ -40,6 +41,7 @@ func freeBuffer(b []byte) {
 	if cap(b) == 0 {
 		return
 	}
+
 	class := &buffers[bits.Len(uint(cap(b)))]
 	class.Lock()
 	defer class.Unlock()
@@ -61,6 +63,7 @@ func readFirst(r io.Reader, size, partSize int64) (b, sum []byte, err error) {
 		case int64(n) > partSize:
 			return b, nil, nil
 		}
+
 		larger := newBuffer(min(8*int64(n), partSize+1))
 		copy(larger, b)
 		freeBuffer(b)
@@ -68,7 +71,7 @@ func readFirst(r io.Reader, size, partSize int64) (b, sum []byte, err error) {
 	}
 }
 
-// fill reads until b is full or r ends. Unlike io.ReadFull, it tells the end of r from an
+// fill reads until b is full or r ends. Unlike io.ReadFull, it distinguishes the end of r from an
 // io.ErrUnexpectedEOF that r itself returns.
 func fill(r io.Reader, b []byte) (n int, ended bool, err error) {
 	for n < len(b) && err == nil {
@@ -76,6 +79,7 @@ func fill(r io.Reader, b []byte) (n int, ended bool, err error) {
 		m, err = r.Read(b[n:])
 		n += m
 	}
+
 	if err == io.EOF {
 		return n, true, nil
 	}

@@ -10,14 +10,14 @@ import (
 	"net/http"
 )
 
-// protection holds the checksums that let the server detect a damaged request body.
-type protection struct {
+// bodyChecksums holds the checksums that let the server detect a damaged request body.
+type bodyChecksums struct {
 	md5, sha256 string
 	header      http.Header
 }
 
-// protect computes one checksum of b. sum is its SHA-256, or nil if that is not known yet.
-func protect(algorithm string, b, sum []byte) (p protection) {
+// computeChecksum computes one checksum of b. sum is its SHA-256, or nil if that is not known yet.
+func computeChecksum(algorithm string, b, sum []byte) (p bodyChecksums) {
 	switch algorithm {
 	case "sha256":
 		if sum == nil {
@@ -34,19 +34,22 @@ func protect(algorithm string, b, sum []byte) (p protection) {
 	return p
 }
 
-// protected calls send with the checksums of b. A bucket with Object Lock also demands Content-MD5.
-// That is slow to compute, so it is added only once the server has refused a request without it.
-func (d *driver) protected(b, sum []byte, send func(protection) error) error {
-	p := protect(d.cfg.Checksum, b, sum)
+// withChecksums calls send with the checksums of b. A bucket with Object Lock also demands
+// Content-MD5. That is slow to compute, so it is added only once the server has refused a request
+// without it.
+func (d *driver) withChecksums(b, sum []byte, send func(bodyChecksums) error) error {
+	p := computeChecksum(d.cfg.Checksum, b, sum)
 	if p.md5 != "" {
 		return send(p)
 	}
+
 	if !d.needsMD5.Load() && d.server().checksum != "md5" {
-		if err := send(p); code(err) != "InvalidRequest" && code(err) != "MissingContentMD5" {
+		if err := send(p); errorCode(err) != "InvalidRequest" && errorCode(err) != "MissingContentMD5" {
 			return err
 		}
 	}
-	p.md5 = protect("md5", b, nil).md5
+
+	p.md5 = computeChecksum("md5", b, nil).md5
 	err := send(p)
 	if err == nil {
 		d.needsMD5.Store(true)

@@ -19,7 +19,8 @@ import (
 	"github.com/nines-go/nines/filestore/internal/attempt"
 )
 
-// connect creates the driver's clients. It sends no request.
+// connect creates the driver's two clients, which differ only in how long a request may stall. It
+// sends no request.
 func (d *driver) connect() (err error) {
 	c := &d.cfg
 	quick := c.Transport
@@ -36,8 +37,10 @@ func (d *driver) connect() (err error) {
 		slow = s
 		d.closeIdle = func() { q.CloseIdleConnections(); s.CloseIdleConnections() }
 	}
+
 	d.keys = newKeySource(c, quick)
 	d.creds = credentials.New(d.keys)
+
 	if d.core, err = d.client(quick); err == nil {
 		d.slow, err = d.client(slow)
 	}
@@ -47,17 +50,24 @@ func (d *driver) connect() (err error) {
 	return nil
 }
 
+// client returns a client whose requests pass through the driver's RoundTrippers and then through
+// transport.
 func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 	c := &d.cfg
 	region := c.Region
 	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
 		region = "us-east-1"
 	}
-	transport = plainObjects{checkedResults{folderDeletes{sentBodies{doomedConns{transport}}, d.server}}}
+
+	// The RoundTrippers are listed from the outside in. They see each attempt of the client. The
+	// attempt.Transport is outside checkedResults, so it sees a failure in a body as status 500.
+	transport = plainObjects{checkedResults{folderDeletes{sentBodies{closeAfterRefusal{transport}}, d.server}}}
 	transport = attempt.Transport{Next: transport, Refused: refusedByServer}
+	// The limit keeps the delays of all attempts within a third of RequestTimeout.
 	if c.MaxRetries > 1 {
 		transport = throttleBackoff{transport, c.RequestTimeout / time.Duration(3*c.MaxRetries)}
 	}
+
 	core, err := minio.NewCore(c.Endpoint, &minio.Options{
 		Creds:        d.creds,
 		Secure:       !c.NoTLS,
@@ -84,6 +94,7 @@ func (t traceWriter) Write(b []byte) (int, error) {
 	return t.w.Write(b)
 }
 
+// lookup returns the style in which URLs name the bucket.
 func (c *Config) lookup() minio.BucketLookupType {
 	if c.PathStyle {
 		return minio.BucketLookupPath
@@ -96,10 +107,12 @@ func (c *Config) roots() (*x509.CertPool, error) {
 	if c.CAFile == "" {
 		return nil, nil
 	}
+
 	pem, err := os.ReadFile(c.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("s3store: Config.CAFile: %w", err)
 	}
+
 	pool, err := x509.SystemCertPool()
 	if err != nil {
 		pool = x509.NewCertPool()

@@ -121,6 +121,7 @@ func (c *Config) complete() error {
 	bad := func(field string, value any, remedy string) {
 		errs = append(errs, fmt.Errorf("s3store: Config.%s is %v: %s", field, value, remedy))
 	}
+
 	if c.Bucket == "" {
 		errs = append(errs, errors.New("s3store: Config.Bucket is empty: give the bucket's name"))
 	}
@@ -133,18 +134,21 @@ func (c *Config) complete() error {
 				filestore.ErrInvalidKey, c.Prefix))
 		}
 	}
+
 	if c.Endpoint == "" {
 		c.Endpoint = amazon
 	}
 	if u, err := url.Parse("x://" + c.Endpoint); err != nil || u.Host != c.Endpoint || u.Hostname() == "" {
 		bad("Endpoint", fmt.Sprintf("%q", redact(c.Endpoint)), "give host or host:port without https:// and without a path; NoTLS chooses plain HTTP")
 	}
+
 	if (c.AccessKey == "") != (c.SecretKey == "") {
 		errs = append(errs, errors.New("s3store: one of Config.AccessKey and SecretKey is empty: give both, or none for the machine's role"))
 	}
 	if c.Credentials != nil && c.AccessKey != "" {
 		bad("Credentials", "set together with AccessKey", "use one of them")
 	}
+
 	if _, ok := c.publicURL(); c.PublicEndpoint != "" && !ok {
 		bad("PublicEndpoint", fmt.Sprintf("%q", redact(c.PublicEndpoint)),
 			"give a URL without a path, such as https://files.example.com")
@@ -153,15 +157,18 @@ func (c *Config) complete() error {
 		bad("CAFile", fmt.Sprintf("%q", c.CAFile),
 			"it has no effect with NoTLS, InsecureSkipVerify or Transport: remove one")
 	}
+
 	if c.ReadOnly && c.CreateBucket {
 		bad("CreateBucket", "set together with ReadOnly", "use one of them")
 	}
+
 	if c.SSE != "" && c.SSE != "s3" && c.SSE != "kms" {
 		bad("SSE", fmt.Sprintf("%q", c.SSE), `use "s3", "kms" or nothing`)
 	}
 	if c.KMSKeyID != "" && c.SSE != "kms" {
 		bad("KMSKeyID", fmt.Sprintf("%q", c.KMSKeyID), `set SSE to "kms" with it`)
 	}
+
 	switch c.Checksum {
 	case "":
 		c.Checksum = "sha256"
@@ -176,6 +183,7 @@ func (c *Config) complete() error {
 	default:
 		bad("Checksum", fmt.Sprintf("%q", c.Checksum), `use "sha256", "crc32c", "md5" or "none"`)
 	}
+
 	if c.PartSize == 0 {
 		c.PartSize = defaultPart
 	}
@@ -185,6 +193,7 @@ func (c *Config) complete() error {
 	if c.maxParts == 0 {
 		c.maxParts = maxParts
 	}
+
 	if c.RequestTimeout == 0 {
 		c.RequestTimeout = 30 * time.Second
 	}
@@ -197,6 +206,7 @@ func (c *Config) complete() error {
 	if c.MaxRetries < 1 || c.MaxRetries > 20 {
 		bad("MaxRetries", c.MaxRetries, "give 1 to 20, or 0 for 5")
 	}
+
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
@@ -211,6 +221,7 @@ func redact(endpoint string) string {
 	return endpoint
 }
 
+// encryption returns the client's setting for SSE, or nil for the bucket's default.
 func (c *Config) encryption() (encrypt.ServerSide, error) {
 	switch c.SSE {
 	case "s3":

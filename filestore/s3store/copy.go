@@ -21,26 +21,33 @@ const copiesInFlight = 4 // UploadPartCopy requests of one call
 
 // Copy lets the server copy an object.
 func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, error) {
-	o, err := d.source(ctx, from)
+	o, err := d.statSource(ctx, from)
 	if err != nil {
 		return filestore.Object{}, err
 	}
+
+	// One request copies at most maxPart bytes, so a larger object is copied in parts.
 	if o.Size > maxPart {
 		pieces := (o.Size + maxPart - 1) / maxPart
 		return d.multipart(ctx, to, o.Attributes(), o.SHA256, func(u *upload) (int64, []byte, error) {
 			return o.Size, o.SHA256, u.copyParts(ctx, o, o.Size, (o.Size+pieces-1)/pieces)
 		})
 	}
+
 	if err := d.guard(ctx, to, &filestore.PutOptions{}); err != nil {
 		return filestore.Object{}, err
 	}
 
 	var attempts attempt.Log
 	i, err := d.copyObject(attempts.Context(ctx), o, to)
+
+	// A server that refuses and has never copied may lack the feature. The Store then reads and
+	// writes the object.
 	if isRefusal(err) && !d.canCopy.Load() {
 		return filestore.Object{}, errors.ErrUnsupported
 	}
 
+	// An attempt whose response was lost may have made the copy before the source changed.
 	err = d.translateError(ctx, err)
 	sourceChanged := errors.Is(err, filestore.ErrPrecondition) || errors.Is(err, fs.ErrNotExist)
 	if sourceChanged && attempts.InDoubt() {
@@ -54,13 +61,16 @@ func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, e
 	return o, nil
 }
 
-func (d *driver) source(ctx context.Context, key string) (filestore.Object, error) {
+// statSource returns the attributes of an object that the server is about to copy. It first
+// completes the probe, which every write needs.
+func (d *driver) statSource(ctx context.Context, key string) (filestore.Object, error) {
 	if err := d.ensureProbed(ctx); err != nil {
 		return filestore.Object{}, err
 	}
 	return d.Stat(ctx, key)
 }
 
+// copyObject sends one CopyObject request, which fails unless the source still has its Version.
 func (d *driver) copyObject(ctx context.Context, from filestore.Object, to string) (minio.ObjectInfo, error) {
 	headers := map[string]string{"x-amz-copy-source-if-match": from.Version}
 	h := UploadHeader(d.cfg, nil)
@@ -72,6 +82,7 @@ func (d *driver) copyObject(ctx context.Context, from filestore.Object, to strin
 	for name, values := range h {
 		headers[name] = values[0]
 	}
+
 	i, err := d.slow.CopyObject(ctx, d.cfg.Bucket, d.key(from.Key), d.cfg.Bucket, d.key(to), headers,
 		minio.CopySrcOptions{}, minio.PutObjectOptions{})
 	if err == nil {
@@ -85,7 +96,7 @@ func (d *driver) copyObject(ctx context.Context, from filestore.Object, to strin
 func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
 	opts = cmp.Or(opts, &filestore.AppendOptions{})
 
-	o, err := d.source(ctx, key)
+	o, err := d.statSource(ctx, key)
 	if err != nil {
 		return filestore.Object{}, err
 	}
@@ -93,9 +104,10 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		return filestore.Object{}, fmt.Errorf("%w: it has %d bytes, not %d",
 			filestore.ErrPrecondition, o.Size, opts.At)
 	}
-	if o.Size < minPart {
+	if o.Size < minPart { // It is too small to be a part, so the Store rewrites it.
 		return filestore.Object{}, errors.ErrUnsupported
 	}
+
 	put := o.Attributes()
 	if opts.Size != 0 {
 		put.Size = o.Size + opts.Size
@@ -103,6 +115,11 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 	if d.server().partsIfMatch {
 		put.IfMatch = o.Version
 	}
+
+	// copySize is the size of the copied parts, and partSize that of the sent ones. Nothing has to
+	// be downloaded if the old content can be a single part: either the new content fits into a
+	// last part that is no larger, or the old content is smaller than partSize, and its size
+	// becomes that of all parts.
 	partSize, err := d.partSize(cmp.Or(put.Size, 2*o.Size))
 	if err != nil {
 		return filestore.Object{}, err
@@ -114,14 +131,17 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		copySize = o.Size
 		partSize = o.Size
 	}
+
 	longer, err := d.multipart(ctx, key, put, nil, func(u *upload) (int64, []byte, error) {
 		copied := o.Size - o.Size%copySize
+		// If the server does not copy parts, all of the old content is downloaded.
 		if err := u.copyParts(ctx, o, copied, copySize); errors.Is(err, errors.ErrUnsupported) {
 			copied = 0
 			u.parts = nil
 		} else if err != nil {
 			return 0, nil, err
 		}
+
 		if copied < o.Size {
 			rest, now, err := d.Get(ctx, key, &filestore.GetOptions{Offset: copied})
 			if err != nil {
@@ -133,9 +153,11 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 			}
 			r = io.MultiReader(rest, r)
 		}
+
 		n, err := u.stream(ctx, nil, r, partSize, max(put.Size-copied, 0), io.Discard)
 		return copied + n, nil, err
 	})
+
 	if errors.Is(err, errors.ErrUnsupported) { // The Store must not try again with the rest of r.
 		err = errors.New(err.Error())
 	}
@@ -147,6 +169,7 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 func (u *upload) copyParts(ctx context.Context, from filestore.Object, size, partSize int64) error {
 	u.parts = make([]minio.CompletePart, (size+partSize-1)/partSize)
 	errs := make([]error, copiesInFlight)
+
 	var wg sync.WaitGroup
 	for w := range errs {
 		wg.Go(func() {
@@ -157,6 +180,7 @@ func (u *upload) copyParts(ctx context.Context, from filestore.Object, size, par
 		})
 	}
 	wg.Wait()
+
 	for _, err := range errs {
 		if isRefusal(err) || (err != nil && !u.d.canCopyParts.Load() && unlessServerError(err) == nil) {
 			return errors.ErrUnsupported

@@ -43,7 +43,7 @@ type CredentialsFunc func(ctx context.Context) (Credentials, error)
 // Retrieve calls f.
 func (f CredentialsFunc) Retrieve(ctx context.Context) (Credentials, error) { return f(ctx) }
 
-// defaultChain returns a function that asks the environment, the AWS files and the machine's role.
+// defaultChain returns a function that tries the environment, the AWS files and the machine's role.
 func (c *Config) defaultChain(transport http.RoundTripper) func(context.Context) (credentials.Value, error) {
 	client := &http.Client{Transport: transport, Timeout: c.RequestTimeout}
 	chain := []credentials.Provider{
@@ -55,6 +55,7 @@ func (c *Config) defaultChain(transport http.RoundTripper) func(context.Context)
 	}
 }
 
+// value converts keys to the client's type.
 func (c *Config) value(keys Credentials) credentials.Value {
 	v := credentials.Value{
 		AccessKeyID:     keys.AccessKey,
@@ -69,6 +70,7 @@ func (c *Config) value(keys Credentials) credentials.Value {
 	return v
 }
 
+// fromProvider returns the keys of Config.Credentials.
 func (c *Config) fromProvider(ctx context.Context) (credentials.Value, error) {
 	keys, err := c.Credentials.Retrieve(ctx)
 	if err == nil && (keys.AccessKey == "" || keys.SecretKey == "") {

@@ -2,7 +2,7 @@
 //
 //	store, err := s3store.Open(ctx, s3store.Config{Bucket: "app-files", Region: "eu-west-1"})
 //
-// The [guide] has a table of providers and an IAM policy.
+// The [reference] has a table of providers and an IAM policy.
 //
 // # Writing
 //
@@ -46,7 +46,7 @@
 //
 // MinIO ignores IfMatch on a missing object, and a proxy can lose its refusal of an outdated write,
 // so the driver checks the object and its version first. A Delete between that check and the write
-// is not noticed. The [guide] has the settings for a proxy.
+// is not noticed. The [reference] has the settings for a proxy.
 //
 // SeaweedFS reads a backslash as a slash, so `a\b` and "a/b" are one object, which is listed as
 // "a/b" and can be read under both keys. The metadata nines-put records a key with a backslash, and
@@ -66,5 +66,5 @@
 // Metadata outside ASCII is stored as encoded words (RFC 2047). The metadata nines-sha256 holds the
 // checksum of an object that fits into one part or was written with PutOptions.SHA256.
 //
-// [guide]: https://github.com/nines-go/nines/blob/main/docs/filestore.md
+// [reference]: https://github.com/nines-go/nines/blob/main/docs/reference/filestore.md
 package s3store

@@ -47,7 +47,8 @@ func (d *driver) translateError(ctx context.Context, err error) error {
 	if errors.Is(err, ErrCredentials) || errors.Is(err, ErrUnreachable) { // translated already
 		return err
 	}
-	denied := code(err) == "AccessDenied"
+
+	denied := errorCode(err) == "AccessDenied"
 	state := keysInvalid
 	if denied { // The response to a HEAD request has no other code.
 		state = keysDoubted
@@ -55,6 +56,7 @@ func (d *driver) translateError(ctx context.Context, err error) error {
 	if err = translate(err); !errors.Is(err, ErrCredentials) {
 		return err
 	}
+
 	if cause := d.keys.reject(state); cause != nil {
 		// Not wrapped: a missing token file must not look like a missing object.
 		return fmt.Errorf("%w: %v", err, cause)
@@ -72,13 +74,15 @@ func isRefusal(err error) bool {
 	if !ok || resp.Code == "AccessDenied" {
 		return ok
 	}
+
 	err = translate(err)
 	temporary := []error{filestore.ErrBusy, ErrFull, ErrUnreachable, ErrCredentials, ErrBucket, fs.ErrNotExist}
 	return !slices.ContainsFunc(temporary, func(target error) bool { return errors.Is(err, target) })
 }
 
+// isConflict reports whether the server refused a request because of a concurrent one.
 func isConflict(err error) bool {
-	return slices.Contains([]string{"ConditionalRequestConflict", "OperationAborted", "Conflict"}, code(err))
+	return slices.Contains([]string{"ConditionalRequestConflict", "OperationAborted", "Conflict"}, errorCode(err))
 }
 
 // translate gives an error of the client its sentinel. The server's message stays in the text.
@@ -93,6 +97,7 @@ func translate(err error) error {
 		}
 		return err
 	}
+
 	switch resp.Code {
 	case "NoSuchKey", "NotFound":
 		return fs.ErrNotExist
@@ -115,6 +120,8 @@ func translate(err error) error {
 	case "AccessDenied", "InvalidAccessKeyId", "InvalidAccessKeyID", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken", "AllAccessDisabled", "AccountProblem", "XAdminUserNotFound":
 		return fmt.Errorf("%w: %s", ErrCredentials, responseText(resp))
 	}
+
+	// The code is none of those, so the status decides.
 	switch {
 	case isThrottled(resp.StatusCode), isConflict(err):
 		return fmt.Errorf("%w: %s", filestore.ErrBusy, responseText(resp))
@@ -147,7 +154,8 @@ func withoutURL(err error) error {
 	return err
 }
 
-func code(err error) string {
+// errorCode returns the S3 error code of err, or "" if err is not a response of the server.
+func errorCode(err error) string {
 	if resp, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		return resp.Code
 	}

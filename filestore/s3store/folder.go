@@ -23,7 +23,7 @@ func (d *driver) isFolderResponse(i minio.ObjectInfo) bool {
 
 // withFolderContents adds an entry to a sorted listing for each folder that has content of its own.
 // Such a folder was an object until a key was written below it. Unless it has a content type, only
-// a GET tells it from other folders.
+// a GET distinguishes it from other folders.
 func (d *driver) withFolderContents(ctx context.Context, prefix string, all entries) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		previous := ""
@@ -32,6 +32,9 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 			objects = slices.DeleteFunc(append(objects, previous), func(key string) bool {
 				return !strings.HasPrefix(i.Key, key)
 			})
+
+			// Look at each folder of the key below prefix. Skip those that the previous key was in
+			// too, and one that the listing has just shown with its content.
 			for end := len(prefix); end < len(i.Key); end++ {
 				folder := i.Key[:end+1]
 				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || (folder == i.Key && i.Size > 0) {
@@ -43,6 +46,7 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 				if strings.HasPrefix(folder, d.storedName(filestore.Reserved)) {
 					break
 				}
+
 				if f := d.folderEntry(ctx, folder); f.Err != nil {
 					yield(f)
 					return
@@ -50,6 +54,7 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 					return
 				}
 			}
+
 			previous = i.Key
 			if !yield(i) {
 				return
@@ -58,6 +63,8 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 	}
 }
 
+// folderEntry returns an entry with the size of a folder's own content, which is 0 if it has none
+// or may not be read.
 func (d *driver) folderEntry(ctx context.Context, folder string) minio.ObjectInfo {
 	name := strings.TrimSuffix(folder, "/")
 	body, info, _, err := d.core.GetObject(ctx, d.cfg.Bucket, name, minio.GetObjectOptions{})
@@ -79,6 +86,7 @@ func (d *driver) removeEmptyFolder(ctx context.Context, name string) error {
 		return nil // If a folder is in the way after all, the write fails.
 	}
 	_ = body.Close()
+
 	if !d.isFolderResponse(info) {
 		return nil
 	}
@@ -87,7 +95,7 @@ func (d *driver) removeEmptyFolder(ctx context.Context, name string) error {
 
 // removeFolders removes a tree of empty folders. The server keeps a folder that is not empty.
 func (d *driver) removeFolders(ctx context.Context, folder string) error {
-	for i := range d.pages(ctx, folder, "", false, page) {
+	for i := range d.pages(ctx, folder, "", false, pageSize) {
 		err := i.Err
 		if isFolder(i) && i.Key != folder {
 			err = d.removeFolders(ctx, i.Key)
@@ -96,8 +104,9 @@ func (d *driver) removeFolders(ctx context.Context, folder string) error {
 			return err
 		}
 	}
+
 	err := d.core.RemoveObject(ctx, d.cfg.Bucket, folder, minio.RemoveObjectOptions{})
-	if code(err) == "PreconditionFailed" { // Another writer was first.
+	if errorCode(err) == "PreconditionFailed" { // Another writer was first.
 		return nil
 	}
 	return d.translateError(ctx, err)

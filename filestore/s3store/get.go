@@ -23,6 +23,7 @@ import (
 // getAttempts limits the requests for an object whose responses cannot be used as they are.
 const getAttempts = 4
 
+// errAltered is the error for a response that is not the stored content.
 var errAltered = errors.New("the response does not carry the object as it is stored: " +
 	"turn off compression and rewriting in any proxy in front of the server")
 
@@ -37,7 +38,8 @@ func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error)
 	return d.object(i), nil
 }
 
-// headStored corrects the response to a HEAD request that lacks the stored length.
+// headStored corrects the response to a HEAD request that lacks the stored length. It repeats the
+// request accepting gzip, and if that has no length either, takes the size from a listing.
 func (d *driver) headStored(ctx context.Context, key string, plain minio.ObjectInfo) (minio.ObjectInfo, error) {
 	var opts minio.StatObjectOptions
 	opts.Set("Accept-Encoding", "gzip")
@@ -46,8 +48,9 @@ func (d *driver) headStored(ctx context.Context, key string, plain minio.ObjectI
 	if err != nil || i.Size >= 0 {
 		return i, d.translateError(ctx, err)
 	}
+
 	name := d.storedName(key)
-	for listed := range d.pages(ctx, name, "", false, shortPage) {
+	for listed := range d.pages(ctx, name, "", false, shortPageSize) {
 		if listed.Err != nil {
 			return i, listed.Err
 		}
@@ -68,6 +71,7 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 	if err := d.keys.await(ctx); err != nil {
 		return nil, filestore.Object{}, err
 	}
+
 	var get minio.GetObjectOptions
 	if opts.Offset > 0 || opts.Length > 0 {
 		value := fmt.Sprintf("bytes=%d-", opts.Offset)
@@ -76,9 +80,10 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 		}
 		get.Set("Range", value)
 	}
+
 	for range getAttempts {
 		body, info, header, err := d.core.GetObject(ctx, d.cfg.Bucket, d.key(key), get)
-		if code(err) == "InvalidRange" { // The offset is at or past the end.
+		if errorCode(err) == "InvalidRange" { // The offset is at or past the end.
 			o, err := d.Stat(ctx, key)
 			if err == nil && opts.Offset < o.Size { // A longer object has just replaced it.
 				continue
@@ -88,13 +93,17 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 		if err != nil {
 			return nil, filestore.Object{}, d.translateError(ctx, err)
 		}
+
 		if d.isFolderResponse(info) {
 			_ = body.Close()
 			return nil, filestore.Object{}, fs.ErrNotExist
 		}
+
 		info.Key = d.key(key)
 		start, size, err := extentOf(header.Get("Content-Range"), info.Size)
 		info.Size = size
+		// Without a size, the content may have been transformed on the way. Unless it matches the
+		// stored version and encoding, the request is repeated, accepting only that encoding.
 		if err == nil && size < 0 {
 			var stored filestore.Object
 			stored, err = d.Stat(ctx, key)
@@ -105,6 +114,7 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 			}
 			info.Size = stored.Size
 		}
+
 		if err == nil && start > opts.Offset {
 			err = errAltered
 		}
@@ -123,12 +133,14 @@ func extentOf(contentRange string, contentLength int64) (start, size int64, err 
 	if contentRange == "" || contentLength == 0 { // Servers differ on ranges of an empty object.
 		return 0, contentLength, nil
 	}
+
 	span, total, _ := strings.Cut(strings.TrimPrefix(contentRange, "bytes "), "/")
 	first, _, _ := strings.Cut(span, "-")
 	start, err = strconv.ParseInt(first, 10, 64)
 	if err == nil && total == "*" {
 		return start, -1, nil
 	}
+
 	size, sizeErr := strconv.ParseInt(total, 10, 64)
 	if err != nil || sizeErr != nil || size < start {
 		return 0, 0, fmt.Errorf("the server sent the invalid Content-Range %q", contentRange)
@@ -144,6 +156,8 @@ type content struct {
 	toEnd      bool  // the range ends with the object, so the body must end there too
 }
 
+// newContent returns the range of opts from a body that begins at offset start of an object of the
+// given size.
 func newContent(ctx context.Context, body io.ReadCloser, start, size int64, opts *filestore.GetOptions) *content {
 	offset := min(opts.Offset, size)
 	c := &content{ReadCloser: body, ctx: ctx, skip: offset - start, left: size - offset, toEnd: true}
@@ -160,16 +174,19 @@ func (c *content) Read(b []byte) (n int, err error) {
 		skipped, err = io.CopyN(io.Discard, c.ReadCloser, c.skip)
 		c.skip -= skipped
 	}
+
 	if !c.toEnd {
 		if c.left == 0 {
 			return 0, io.EOF
 		}
 		b = b[:min(int64(len(b)), c.left)]
 	}
+
 	if err == nil {
 		n, err = c.ReadCloser.Read(b)
 	}
 	c.left -= int64(n)
+
 	if c.left < 0 {
 		return 0, errAltered
 	}

@@ -20,6 +20,7 @@ import (
 // storedName returns the name under which the server lists a key or a prefix.
 func (d *driver) storedName(key string) string { return d.server().listedName(d.key(key)) }
 
+// listedName returns the name under which a server with these features lists name.
 func (f *features) listedName(name string) string {
 	if !f.foldsBackslash || !strings.Contains(name, `\`) {
 		return name
@@ -44,9 +45,11 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 	if (!d.server().hidesBelow && !d.server().realFolders) || strings.HasPrefix(key, filestore.Reserved) {
 		return nil
 	}
+
 	if err := d.checkSpelling(ctx, key); err != nil {
 		return err
 	}
+
 	name := d.storedName(key)
 	if opts.IfMatch != "" {
 		return d.checkVersion(ctx, name, opts.IfMatch)
@@ -69,13 +72,15 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 	}
 
 	if err != nil {
+		// The key is refused only for a new object. Replacing one hides nothing that was visible.
 		if errors.Is(err, filestore.ErrInvalidKey) {
 			if exists, err := d.exists(ctx, name); err != nil || exists {
-				return err // Replacing an object hides nothing that was visible.
+				return err
 			}
 		}
 		return err
 	}
+
 	if d.server().realFolders && !d.cfg.NoNestingCheck {
 		return d.removeEmptyFolder(ctx, name)
 	}
@@ -101,6 +106,7 @@ func (d *driver) checkVersion(ctx context.Context, name, version string) error {
 		// nginx with a cache removes the signed header. Then only the write tests the version.
 		_, err = d.core.StatObject(ctx, d.cfg.Bucket, name, minio.StatObjectOptions{})
 	}
+
 	if err = d.translateError(ctx, err); errors.Is(err, fs.ErrNotExist) {
 		return filestore.ErrPrecondition
 	}
@@ -110,8 +116,8 @@ func (d *driver) checkVersion(ctx context.Context, name, version string) error {
 // checkListable returns ErrInvalidKey if a new object would be missing from listings or would hide
 // other objects. Its requests run in parallel.
 func (d *driver) checkListable(ctx context.Context, name string) error {
-	own := strings.Contains("/"+name, "/.uploads/") || strings.Contains(name, ".versions/")
-	if d.server().realFolders && own {
+	inSpecialFolder := strings.Contains("/"+name, "/.uploads/") || strings.Contains(name, ".versions/")
+	if d.server().realFolders && inSpecialFolder {
 		return fmt.Errorf("%w: this server does not list folders named .uploads or *.versions",
 			filestore.ErrInvalidKey)
 	}
@@ -119,14 +125,18 @@ func (d *driver) checkListable(ctx context.Context, name string) error {
 		return fmt.Errorf("%w: this server reads __XLDIR__ at the end of a segment as a slash",
 			filestore.ErrInvalidKey)
 	}
+
 	if d.cfg.NoNestingCheck {
 		return nil
 	}
+
+	// No folder above the name may be an object, and no object may be below it.
 	top := len(d.storedName(""))
 	var parents []string
 	for dir := path.Dir(name); dir != "." && len(dir) > top; dir = path.Dir(dir) {
 		parents = append(parents, dir)
 	}
+
 	conflict := func(found bool, err error, why string) error {
 		switch {
 		case found:
@@ -136,6 +146,7 @@ func (d *driver) checkListable(ctx context.Context, name string) error {
 		}
 		return err
 	}
+
 	errs := make([]error, len(parents))
 	var wg sync.WaitGroup
 	for i, dir := range parents {

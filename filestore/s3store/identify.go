@@ -16,8 +16,9 @@ func (d *driver) identify(ctx context.Context, prefix string) {
 	if !old.unidentified {
 		return
 	}
+
 	name := ""
-	for i := range d.pages(ctx, prefix, "", true, shortPage) {
+	for i := range d.pages(ctx, prefix, "", true, shortPageSize) {
 		if i.Err != nil {
 			return
 		}
@@ -29,11 +30,13 @@ func (d *driver) identify(ctx context.Context, prefix string) {
 	if name == "" {
 		return
 	}
+
 	// SeaweedFS responds to the name of a folder, and to a backslash in the place of a slash.
 	aliases := []string{`\` + name}
 	if strings.Contains(name, "/") {
 		aliases = []string{strings.Replace(name, "/", `\`, 1), path.Dir(name)}
 	}
+
 	f := *old
 	f.unidentified = false
 	f.realFolders = false
@@ -42,13 +45,14 @@ func (d *driver) identify(ctx context.Context, prefix string) {
 		if err == nil {
 			_ = body.Close()
 		}
-		if code(err) != "NoSuchKey" {
+		if errorCode(err) != "NoSuchKey" {
 			if inconclusive(err) != nil {
 				return
 			}
 			f.realFolders = true
 		}
 	}
+
 	// A deletion in the meantime would explain the missing aliases too.
 	if _, err := d.core.StatObject(ctx, d.cfg.Bucket, name, minio.StatObjectOptions{}); inconclusive(err) == nil {
 		f.realFolders = f.realFolders || err != nil

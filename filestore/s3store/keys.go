@@ -34,7 +34,7 @@ const (
 // keySource is the client's credentials.Provider. A timer refreshes the keys in the background, so
 // a call waits for the provider only if the keys have expired or were rejected.
 //
-// The client asks for keys under a lock and without the caller's context. Each call of the driver
+// The client requests keys under a lock and without the caller's context. Each call of the driver
 // therefore starts with await, after which the client normally finds the keys ready.
 type keySource struct {
 	fetch   func(context.Context) (credentials.Value, error) // nil if the keys never change
@@ -59,6 +59,8 @@ type refresh struct {
 	done  chan struct{}
 }
 
+// newKeySource returns a source of fixed keys, of those of Config.Credentials, or of those of the
+// default chain. It fetches nothing yet.
 func newKeySource(c *Config, transport http.RoundTripper) *keySource {
 	k := &keySource{timeout: c.RequestTimeout}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
@@ -75,7 +77,7 @@ func newKeySource(c *Config, transport http.RoundTripper) *keySource {
 	return k
 }
 
-// IsExpired makes the client ask for the keys before each request.
+// IsExpired makes the client request the keys before each of its own requests.
 func (k *keySource) IsExpired() bool { return true }
 
 func (k *keySource) Retrieve() (credentials.Value, error) {
@@ -90,20 +92,24 @@ func (k *keySource) RetrieveWithCredContext(cc *credentials.CredContext) (creden
 		k.startLocked()
 	}
 	k.mu.Unlock()
+
 	if usable {
 		return keys, nil
 	}
+
 	err := k.await(callerContext(cc))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.current, err
 }
 
+// usableLocked reports whether there are keys that have not expired.
 func (k *keySource) usableLocked() bool {
 	return k.found && (k.current.Expiration.IsZero() || time.Now().Before(k.current.Expiration))
 }
 
-// await returns when there are keys to send a request with.
+// await returns when there are keys to send a request with. It waits for a refresh if the keys have
+// expired or the server has rejected them.
 func (k *keySource) await(ctx context.Context) error {
 	k.mu.Lock()
 	usable, state := k.usableLocked(), k.state
@@ -112,12 +118,16 @@ func (k *keySource) await(ctx context.Context) error {
 		run = k.startLocked()
 	}
 	k.mu.Unlock()
-	if run == nil {
+
+	if run == nil { // The keys are fine or never change, or the store is closed.
 		if !usable {
 			return filestore.ErrClosed
 		}
 		return nil
 	}
+
+	// Keys that are only doubted may well work, so the call waits briefly and keeps half of its
+	// time for the request.
 	wait := k.timeout - time.Since(run.began)
 	if usable && state == keysDoubted {
 		wait = doubtTimeout - time.Since(run.began)
@@ -125,6 +135,7 @@ func (k *keySource) await(ctx context.Context) error {
 			wait = min(wait, time.Until(deadline)/2)
 		}
 	}
+
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	var late error
@@ -135,11 +146,13 @@ func (k *keySource) await(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.usableLocked() {
 		return nil
 	}
+
 	err := cmp.Or(late, k.failure, errors.New("the keys have expired"))
 	if errors.Is(err, fs.ErrNotExist) { // A missing key file is not a missing object.
 		err = errors.New(err.Error())
@@ -171,6 +184,7 @@ func (k *keySource) finish(keys credentials.Value, err error) {
 	k.running = nil
 	k.state = keysTrusted
 	k.failure = err
+
 	next := refreshInterval
 	if err != nil {
 		next = backoff.Delay(k.failures, refreshBackoff, refreshInterval)
@@ -190,6 +204,7 @@ func (k *keySource) finish(keys credentials.Value, err error) {
 		k.found = true
 		k.failures = 0
 	}
+
 	if k.timer != nil {
 		k.timer.Stop()
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	page      = 1000 // keys per request of a listing
-	shortPage = 16   // keys per request when only the first object matters
+	pageSize      = 1000 // keys per request of a listing
+	shortPageSize = 16   // keys per request when only the first object matters
 )
 
 var (
@@ -42,18 +42,21 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 }
 
 func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string) iter.Seq2[filestore.Object, error] {
+	// Names are translated between the keys of the store and the names that the server lists.
 	return func(yield func(filestore.Object, error) bool) {
 		stored := d.storedName(prefix)
 		omitted := map[string]error{}
 		empty := true
+
 		start := ""
 		if rest, ok := strings.CutPrefix(after, prefix); ok && isPlainMarker(rest) {
 			start = stored + rest
 		} else if !ok && after > prefix {
 			return
 		}
+
 		d.identify(ctx, stored)
-		all := d.sorted(ctx, stored, start, delimiter == "")
+		all := d.listSorted(ctx, stored, start, delimiter == "")
 		if d.server().realFolders {
 			all = d.withFolderContents(ctx, stored, all)
 		}
@@ -62,6 +65,9 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 			show := true
 			err := i.Err
 			o.Key = prefix + strings.TrimPrefix(i.Key, stored)
+
+			// A name that ends with a slash is a folder, a folder's marker, or an object that
+			// cannot be a key.
 			switch {
 			case !isFolder(i), i.Size > 0 && delimiter == "": // The Store reports the final slash.
 				empty = false
@@ -75,6 +81,7 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 					show, err = d.hasObjects(ctx, i.Key)
 				}
 			}
+
 			if err != nil {
 				yield(filestore.Object{}, err)
 				return
@@ -83,6 +90,9 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 				return
 			}
 		}
+
+		// MinIO lists nothing below a folder that has the name of an object, so an empty listing
+		// proves nothing there.
 		if end := strings.LastIndexByte(prefix, '/'); end > 0 && empty && delimiter == "" && d.server().hidesBelow {
 			if hidden, err := d.exists(ctx, d.key(prefix[:end])); err != nil {
 				yield(filestore.Object{}, err)
@@ -91,6 +101,7 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 				omitted[prefix] = errBelowObject
 			}
 		}
+
 		if len(omitted) > 0 {
 			yield(filestore.Object{}, &filestore.OmittedError{Files: omitted})
 		}
@@ -110,6 +121,7 @@ func earlyMarker(folder, after string) string {
 	if i := strings.IndexFunc(name, func(r rune) bool { return r <= '/' }); i >= 0 {
 		name = name[:i]
 	}
+
 	_, last := utf8.DecodeLastRuneInString(name)
 	if !ok || len(name) == last {
 		return ""
@@ -124,6 +136,7 @@ func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool
 			yield(minio.ObjectInfo{Err: err})
 			return
 		}
+
 		opts := minio.ListObjectsOptions{
 			Prefix:     prefix,
 			StartAfter: after,
@@ -131,6 +144,7 @@ func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool
 			MaxKeys:    size,
 		}
 		omitOwners(&opts)
+
 		first := true
 		for i := range d.core.ListObjectsIter(ctx, d.cfg.Bucket, opts) {
 			i.Err = d.translateError(ctx, i.Err)
@@ -142,15 +156,16 @@ func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool
 			}
 			first = false
 		}
+
 		if err := ctx.Err(); err != nil {
 			yield(minio.ObjectInfo{Err: err})
 		}
 	}
 }
 
-// level yields the objects and folders of one level in byte order. The client returns the objects
-// of a page before its folders, so up to two pages are held and sorted.
-func (d *driver) level(ctx context.Context, prefix, after string) entries {
+// listLevel yields the objects and folders of one level in byte order. The client returns the
+// objects of a page before its folders, so up to two pages are held and sorted.
+func (d *driver) listLevel(ctx context.Context, prefix, after string) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		var held []minio.ObjectInfo
 		flush := func(n int) bool {
@@ -163,13 +178,14 @@ func (d *driver) level(ctx context.Context, prefix, after string) entries {
 			held = slices.Delete(held, 0, n)
 			return true
 		}
-		for i := range d.pages(ctx, prefix, after, false, page) {
+
+		for i := range d.pages(ctx, prefix, after, false, pageSize) {
 			if i.Err != nil {
 				yield(i)
 				return
 			}
 			held = append(held, i)
-			if len(held) == 2*page && !flush(page) {
+			if len(held) == 2*pageSize && !flush(pageSize) {
 				return
 			}
 		}
@@ -177,51 +193,56 @@ func (d *driver) level(ctx context.Context, prefix, after string) entries {
 	}
 }
 
-// sorted yields the entries that begin with prefix in byte order.
+// listSorted yields the entries that begin with prefix in byte order.
 //
 // SeaweedFS lists "a/1" before "a-b", and loses entries after the first page unless the prefix is a
 // whole folder. There, less than a page is sorted in memory and more is read folder by folder.
-func (d *driver) sorted(ctx context.Context, prefix, after string, recursive bool) entries {
+func (d *driver) listSorted(ctx context.Context, prefix, after string, recursive bool) entries {
 	if !d.server().realFolders {
 		if recursive {
-			return d.pages(ctx, prefix, after, true, page)
+			return d.pages(ctx, prefix, after, true, pageSize)
 		}
-		return d.level(ctx, prefix, after)
+		return d.listLevel(ctx, prefix, after)
 	}
+
 	if after > prefix {
-		return d.byFolder(ctx, prefix, after, recursive)
+		return d.listByFolder(ctx, prefix, after, recursive)
 	}
+
 	return func(yield func(minio.ObjectInfo) bool) {
 		var held []minio.ObjectInfo
-		for i := range d.pages(ctx, prefix, "", recursive, page) {
+		for i := range d.pages(ctx, prefix, "", recursive, pageSize) {
 			if i.Err != nil {
 				yield(i)
 				return
 			}
 			held = append(held, i)
-			if len(held) == page {
-				d.byFolder(ctx, prefix, "", recursive)(yield)
+			if len(held) == pageSize {
+				d.listByFolder(ctx, prefix, "", recursive)(yield)
 				return
 			}
 		}
+
 		slices.SortFunc(held, byKey)
 		slices.Values(held)(yield)
 	}
 }
 
-// byFolder lists the whole folder that prefix ends in and selects the entries that begin with
+// listByFolder lists the whole folder that prefix ends in and selects the entries that begin with
 // prefix.
-func (d *driver) byFolder(ctx context.Context, prefix, after string, recursive bool) entries {
+func (d *driver) listByFolder(ctx context.Context, prefix, after string, recursive bool) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		folder, _ := path.Split(prefix)
-		for i := range d.level(ctx, folder, earlyMarker(folder, after)) {
+		for i := range d.listLevel(ctx, folder, earlyMarker(folder, after)) {
+			// A folder that after is inside of sorts before it, but still has entries to list.
 			passed := i.Key < after && !strings.HasPrefix(after, i.Key)
 			if i.Err == nil && (passed || !strings.HasPrefix(i.Key, prefix)) {
 				continue
 			}
+
 			below := slices.Values([]minio.ObjectInfo{i})
 			if recursive && isFolder(i) && i.Key != folder {
-				below = d.sorted(ctx, i.Key, after, true)
+				below = d.listSorted(ctx, i.Key, after, true)
 			}
 			for i := range below {
 				if !yield(i) || i.Err != nil {
@@ -234,7 +255,7 @@ func (d *driver) byFolder(ctx context.Context, prefix, after string, recursive b
 
 // hasObjects reports whether anything but empty folders is below a folder.
 func (d *driver) hasObjects(ctx context.Context, folder string) (bool, error) {
-	for i := range d.pages(ctx, folder, "", true, shortPage) {
+	for i := range d.pages(ctx, folder, "", true, shortPageSize) {
 		if i.Err != nil || !isFolder(i) || i.Size > 0 {
 			return i.Err == nil, i.Err
 		}

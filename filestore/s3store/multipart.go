@@ -28,8 +28,8 @@ type upload struct {
 	marker  string // the object's metaPut
 	opts    *filestore.PutOptions
 	parts   []minio.CompletePart
-	sending sync.WaitGroup
-	commits attempt.Log
+	sending sync.WaitGroup // the parts in flight
+	commits attempt.Log    // the attempts to complete the upload
 }
 
 // partSize returns the part size for an object of the given size, which is 0 if unknown.
@@ -38,6 +38,8 @@ func (d *driver) partSize(size int64) (int64, error) {
 	if size <= parts*d.cfg.PartSize {
 		return d.cfg.PartSize, nil
 	}
+
+	// The parts grow to a whole number of MiB.
 	if n := (size/parts + 1<<20) &^ (1<<20 - 1); n <= maxPart {
 		return n, nil
 	}
@@ -50,6 +52,7 @@ func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Re
 		return filestore.Object{}, fmt.Errorf("a condition on more than %d bytes: %w by this server",
 			d.cfg.PartSize, errors.ErrUnsupported)
 	}
+
 	return d.multipart(ctx, key, opts, opts.SHA256, func(u *upload) (int64, []byte, error) {
 		size := len(first) - 1
 		whole := sha256.New()
@@ -59,7 +62,8 @@ func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Re
 	})
 }
 
-// multipart runs an upload whose parts addParts supplies, and aborts it if anything fails.
+// multipart runs an upload whose parts addParts supplies, and aborts it if anything fails. sum is
+// the SHA-256 to record in the metadata, or nil if it is not known in advance.
 func (d *driver) multipart(ctx context.Context, key string, opts *filestore.PutOptions, sum []byte,
 	addParts func(*upload) (size int64, sum []byte, err error),
 ) (o filestore.Object, err error) {
@@ -67,15 +71,18 @@ func (d *driver) multipart(ctx context.Context, key string, opts *filestore.PutO
 	if err != nil {
 		return o, d.translateError(ctx, err)
 	}
+
 	defer func() {
 		if err != nil {
 			u.abort(ctx)
 		}
 	}()
+
 	n, sum, err := addParts(u)
 	if err = cmp.Or(err, expect.Check(opts, n, sum)); err != nil {
 		return o, err
 	}
+
 	if err := d.guard(ctx, key, opts); err != nil {
 		return o, err
 	}
@@ -83,9 +90,10 @@ func (d *driver) multipart(ctx context.Context, key string, opts *filestore.PutO
 	if err != nil {
 		return u.resolveFailedCommit(ctx, err)
 	}
-	return stored(key, info, n, sum, opts), nil
+	return writtenObject(key, info, n, sum, opts), nil
 }
 
+// beginUpload starts a multipart upload, which fixes the attributes of the object.
 func (d *driver) beginUpload(ctx context.Context, key string, opts *filestore.PutOptions, sum []byte) (u *upload, err error) {
 	u = &upload{d: d, key: key, marker: d.putMarker(key, newID()), opts: opts}
 	begin := d.putOptions(key, opts, sum)
@@ -93,15 +101,17 @@ func (d *driver) beginUpload(ctx context.Context, key string, opts *filestore.Pu
 	if d.cfg.Checksum == "crc32c" {
 		begin.UserMetadata["x-amz-checksum-algorithm"] = "CRC32C"
 	}
+
 	u.id, err = d.core.NewMultipartUpload(ctx, d.cfg.Bucket, d.key(key), begin)
 	return u, err
 }
 
 func (u *upload) abort(ctx context.Context) { u.d.abort(ctx, u.key, u.id, &u.sending) }
 
+// commit completes the upload under the condition of u.opts, which makes the object visible.
 func (u *upload) commit(ctx context.Context) (info minio.UploadInfo, err error) {
 	var cond minio.PutObjectOptions
-	condition(&cond, u.opts)
+	addCondition(&cond, u.opts)
 
 	ctx = u.commits.Context(ctx)
 	err = retryConflicts(ctx, func() (err error) {
@@ -122,15 +132,19 @@ type sentPart struct {
 // It fails if they exceed a limit that is not 0. After an error, parts may still be in flight. They
 // outlive ctx, because the server may keep a part that arrives during the abort.
 func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize, limit int64, tee io.Writer) (total int64, err error) {
+	// The channel starts with one value for each buffer, so receiving from it both limits the parts
+	// in flight and provides the buffer for the next.
 	done := make(chan sentPart, partsInFlight)
 	for range partsInFlight {
 		done <- sentPart{}
 	}
+
 	for ended := false; !ended; {
 		buf, err := u.collect(ctx, done)
 		if err != nil {
 			return 0, err
 		}
+
 		n := len(first)
 		if first != nil {
 			buf = first
@@ -143,10 +157,12 @@ func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize
 				return 0, err
 			}
 		}
+
 		if n == 0 {
 			done <- sentPart{buf: buf}
 			break
 		}
+
 		total += int64(n)
 		if limit != 0 && total > limit {
 			return 0, fmt.Errorf("%w: received more bytes than expected", filestore.ErrCorrupt)
@@ -155,6 +171,7 @@ func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize
 			return 0, fmt.Errorf("%w: it has more than %d parts of %d bytes: "+
 				"raise Config.PartSize, or set PutOptions.Size", ErrTooLarge, len(u.parts), partSize)
 		}
+
 		u.parts = append(u.parts, minio.CompletePart{})
 		number := len(u.parts)
 		u.sending.Go(func() {
@@ -165,6 +182,8 @@ func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize
 		})
 		_, _ = tee.Write(buf[:n])
 	}
+
+	// Wait for the last parts.
 	for range partsInFlight {
 		buf, err := u.collect(ctx, done)
 		if err != nil {
@@ -188,10 +207,11 @@ func (u *upload) collect(ctx context.Context, done <-chan sentPart) ([]byte, err
 	}
 }
 
+// putPart sends one part.
 func (u *upload) putPart(ctx context.Context, number int, b []byte) (minio.CompletePart, error) {
 	d := u.d
 	var done minio.ObjectPart
-	err := d.protected(b, nil, func(p protection) (err error) {
+	err := d.withChecksums(b, nil, func(p bodyChecksums) (err error) {
 		done, err = d.core.PutObjectPart(ctx, d.cfg.Bucket, d.key(u.key), u.id, number,
 			bytes.NewReader(b), int64(len(b)), minio.PutObjectPartOptions{
 				Md5Base64:            p.md5,

@@ -47,6 +47,7 @@ func (d *driver) JoinParts(ctx context.Context, key string, parts []filestore.Ob
 	if f := d.server(); (opts.IfAbsent && !f.partsIfAbsent) || (opts.IfMatch != "" && !f.partsIfMatch) {
 		return filestore.Object{}, fmt.Errorf("a condition on joined parts: %w by this server", errors.ErrUnsupported)
 	}
+
 	// The upload names no checksum algorithm, because the client does not return the checksums of
 	// copied parts, which S3 would then require.
 	u := &upload{d: d, key: key, marker: d.putMarker(key, newID()), opts: opts}
@@ -56,6 +57,7 @@ func (d *driver) JoinParts(ctx context.Context, key string, parts []filestore.Ob
 	if u.id, err = d.core.NewMultipartUpload(ctx, d.cfg.Bucket, d.key(key), begin); err != nil {
 		return filestore.Object{}, d.translateError(ctx, err)
 	}
+
 	o, err := u.join(ctx, parts, beforeCommit)
 	if err != nil {
 		u.abort(ctx)
@@ -63,6 +65,7 @@ func (d *driver) JoinParts(ctx context.Context, key string, parts []filestore.Ob
 	return o, err
 }
 
+// join copies the parts into the upload and completes it.
 func (u *upload) join(ctx context.Context, parts []filestore.Object, beforeCommit func() error) (o filestore.Object, err error) {
 	u.parts = make([]minio.CompletePart, len(parts))
 	err = inParallel(len(parts), func(i int) (err error) {
@@ -78,21 +81,24 @@ func (u *upload) join(ctx context.Context, parts []filestore.Object, beforeCommi
 	if err != nil {
 		return o, err
 	}
+
 	info, err := u.commit(ctx)
-	if c := code(err); c == "EntityTooSmall" || c == "InvalidPart" { // The server has other rules for parts.
+	if c := errorCode(err); c == "EntityTooSmall" || c == "InvalidPart" {
+		// The server has other rules for parts.
 		err = fmt.Errorf("joining these parts: %w: %v", errors.ErrUnsupported, err)
 	}
+
 	if err != nil {
 		return u.resolveFailedCommit(ctx, err)
 	}
-	return stored(u.key, info, u.opts.Size, u.opts.SHA256, u.opts), nil
+	return writtenObject(u.key, info, u.opts.Size, u.opts.SHA256, u.opts), nil
 }
 
 // resolveFailedCommit is resolveFailedWrite for a multipart upload. versitygw fails one with status
 // 500 if its key is a folder, which no retry changes.
 func (u *upload) resolveFailedCommit(ctx context.Context, err error) (filestore.Object, error) {
 	d := u.d
-	if f := d.server(); code(err) == "InternalError" && !f.flat && !f.hidesBelow && !f.realFolders {
+	if f := d.server(); errorCode(err) == "InternalError" && !f.flat && !f.hidesBelow && !f.realFolders {
 		if found, _ := d.hasObjects(ctx, d.key(u.key)+"/"); found {
 			return filestore.Object{}, fmt.Errorf("%w: there are objects below it", filestore.ErrInvalidKey)
 		}
@@ -100,6 +106,7 @@ func (u *upload) resolveFailedCommit(ctx context.Context, err error) (filestore.
 	return d.resolveFailedWrite(ctx, u.key, u.marker, u.opts, &u.commits, err)
 }
 
+// joinPart copies the whole object from into the part with the given number.
 func (u *upload) joinPart(ctx context.Context, from filestore.Object, number int) (minio.CompletePart, error) {
 	d := u.d
 	part, err := d.slow.CopyObjectPart(ctx, d.cfg.Bucket, d.key(from.Key), d.cfg.Bucket, d.key(u.key),
@@ -108,6 +115,7 @@ func (u *upload) joinPart(ctx context.Context, from filestore.Object, number int
 		part.ETag = strings.Trim(part.ETag, `"`)
 		return part, nil
 	}
+
 	// Servers report a missing or replaced source in different ways.
 	switch now, statErr := d.Stat(ctx, from.Key); {
 	case errors.Is(statErr, fs.ErrNotExist):
@@ -126,6 +134,7 @@ func (d *driver) EraseParts(ctx context.Context, prefix string) error {
 	if !d.versioned.Load() {
 		return nil
 	}
+
 	var keys []string
 	for o, err := range d.List(ctx, prefix, "") {
 		if err != nil {
@@ -133,6 +142,7 @@ func (d *driver) EraseParts(ctx context.Context, prefix string) error {
 		}
 		keys = append(keys, o.Key)
 	}
+
 	err := inParallel(len(keys), func(i int) error {
 		info, err := d.head(ctx, keys[i])
 		if err == nil && info.VersionID != "" {
@@ -154,6 +164,7 @@ func inParallel(n int, fn func(i int) error) error {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, min(n, joinsInFlight))
+
 	for w := range errs {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {

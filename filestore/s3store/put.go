@@ -26,6 +26,7 @@ const (
 	folderAttempts   = 5  // limits the retries if the server calls the object a folder
 )
 
+// newID returns 32 random hex digits.
 func newID() string {
 	b := make([]byte, 16)
 	if _, err := rand.Read(b); err != nil {
@@ -64,12 +65,14 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		return filestore.Object{}, err
 	}
 
+	// A conditional write carries an ID, by which it can recognize its own object if a response is
+	// lost; see resolveFailedWrite.
 	id := ""
 	put := d.putOptions(key, opts, sum)
 	if opts.IfAbsent || opts.IfMatch != "" {
 		id = d.putMarker(key, newID())
 		put.UserMetadata[metaPut] = id
-		condition(&put, opts)
+		addCondition(&put, opts)
 	}
 	if err := d.guard(ctx, key, opts); err != nil {
 		return filestore.Object{}, err
@@ -91,14 +94,16 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		return d.resolveFailedWrite(ctx, key, id, opts, &attempts, err)
 	}
 
+	// In a versioned bucket, each overwritten probe would otherwise leave a version.
 	if info.VersionID != "" && info.VersionID != replaced.VersionID {
 		d.removeVersion(ctx, key, replaced.VersionID)
 	}
 	freeBuffer(first)
-	return stored(key, info, int64(len(first)), sum, opts), nil
+	return writtenObject(key, info, int64(len(first)), sum, opts), nil
 }
 
-func condition(put *minio.PutObjectOptions, opts *filestore.PutOptions) {
+// addCondition adds the header for the IfAbsent or IfMatch of opts to put.
+func addCondition(put *minio.PutObjectOptions, opts *filestore.PutOptions) {
 	switch {
 	case opts.IfAbsent:
 		put.SetMatchETagExcept("*")
@@ -108,7 +113,7 @@ func condition(put *minio.PutObjectOptions, opts *filestore.PutOptions) {
 }
 
 // putSingle creates an object with one request.
-func (d *driver) putSingle(ctx context.Context, key string, b []byte, p protection, put minio.PutObjectOptions) (minio.UploadInfo, error) {
+func (d *driver) putSingle(ctx context.Context, key string, b []byte, p bodyChecksums, put minio.PutObjectOptions) (minio.UploadInfo, error) {
 	for name := range p.header {
 		put.UserMetadata[strings.ToLower(name)] = p.header.Get(name)
 	}
@@ -126,7 +131,7 @@ func (d *driver) putSingle(ctx context.Context, key string, b []byte, p protecti
 
 // send is putSingle with checksums and retries.
 func (d *driver) send(ctx context.Context, key string, b, sum []byte, put minio.PutObjectOptions) (info minio.UploadInfo, err error) {
-	err = d.protected(b, sum, func(p protection) error {
+	err = d.withChecksums(b, sum, func(p bodyChecksums) error {
 		return retryConflicts(ctx, func() (err error) {
 			info, err = d.putSingle(ctx, key, b, p, put)
 			return err
@@ -140,11 +145,12 @@ func (d *driver) send(ctx context.Context, key string, b, sum []byte, put minio.
 func retryConflicts(ctx context.Context, write func() error) error {
 	for try := 1; ; try++ {
 		err := write()
-		folder := code(err) == "ExistingObjectIsDirectory" && try <= folderAttempts
+		folder := errorCode(err) == "ExistingObjectIsDirectory" && try <= folderAttempts
 		transient := isConflict(err) || folder
 		if try == conflictAttempts || !transient {
 			return err
 		}
+
 		if err := backoff.Sleep(ctx, time.Duration(try)*20*time.Millisecond); err != nil {
 			return err
 		}
@@ -158,10 +164,11 @@ func (d *driver) resolveFailedWrite(
 	ctx context.Context, key, id string, opts *filestore.PutOptions, attempts *attempt.Log, err error,
 ) (filestore.Object, error) {
 	refused := failedCondition(err)
-	collided := refused || isConflict(err) || code(err) == "NoSuchUpload"
+	collided := refused || isConflict(err) || errorCode(err) == "NoSuchUpload"
 	err = d.translateError(ctx, err)
 	doubtful := attempts.InDoubt() && attempt.IsRefusal(err)
 
+	// The object that the key has now shows whether an earlier attempt has stored it.
 	var found attempt.Lookup
 	if maybeOwnWrite := collided || doubtful; id != "" && maybeOwnWrite {
 		i, headErr := d.head(ctx, key)

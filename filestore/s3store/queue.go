@@ -13,7 +13,8 @@ type keyQueue struct {
 }
 
 // await waits until the previous write of key has ended, or ctx has, or timeout has passed. The
-// server decides the condition, so a write may go ahead in each case. It calls done at its end.
+// server decides the condition, so a write may go ahead in each case. The caller calls done when
+// its write has ended.
 func (q *keyQueue) await(ctx context.Context, key string, timeout time.Duration) (done func()) {
 	ended := make(chan struct{})
 	if previous, ok := q.last.Swap(key, ended); ok {

@@ -20,6 +20,7 @@ import (
 // client keeps only the headers whose names begin like one that it knows.
 const rawExpires = "Cache-Control-Raw-Expires"
 
+// foreignNotFound replaces the body of a response with status 404 that is not an S3 error.
 const foreignNotFound = `<Error><Code>BadGateway</Code><Message>the response had status 404 but ` +
 	`does not speak S3: check the endpoint and any proxy</Message></Error>`
 
@@ -33,21 +34,26 @@ func (t plainObjects) RoundTrip(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.Header.Set("Accept-Encoding", "identity")
 	}
+
 	res, err := t.next.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
+
+	// Google Cloud Storage has unpacked the object; see get.go.
 	if res.Header.Get("X-Goog-Stored-Content-Encoding") == "gzip" && res.Header.Get("Content-Encoding") == "" &&
 		res.StatusCode == http.StatusOK {
 		if r.Header.Get("Accept-Encoding") == "gzip" {
 			return nil, errors.Join(errAltered, res.Body.Close())
 		}
-		res.Header.Del("Content-Length") // It is not the stored length, so the driver must ask again.
+		res.Header.Del("Content-Length") // The driver must look up the stored length instead.
 	}
+
 	if expires := res.Header.Get("Expires"); expires != "" {
 		res.Header.Set(rawExpires, expires)
 		res.Header.Del("Expires")
 	}
+
 	if r.Method != http.MethodGet || res.StatusCode != http.StatusNotFound ||
 		res.Header.Get("X-Amz-Request-Id") != "" {
 		return res, nil
@@ -66,17 +72,19 @@ func (t plainObjects) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
+// preconditionFailed replaces the body that closeAfterRefusal does not read.
 const preconditionFailed = `<Error><Code>PreconditionFailed</Code></Error>`
 
-// doomedConns is a RoundTripper that closes the connection on which MinIO has refused a conditional
-// write. MinIO closes it too, but does not say so, and the next request would lose an attempt on it.
-// If that request were a conditional write, its outcome would also be in doubt.
-type doomedConns struct{ next http.RoundTripper }
+// closeAfterRefusal is a RoundTripper that closes the connection on which MinIO has refused a
+// conditional write. MinIO closes it too, but does not say so, and the next request would lose an
+// attempt on it. If that request were a conditional write, its outcome would also be in doubt.
+type closeAfterRefusal struct{ next http.RoundTripper }
 
-func (t doomedConns) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t closeAfterRefusal) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPut && r.Method != http.MethodPost {
 		return t.next.RoundTrip(r)
 	}
+
 	var conn atomic.Pointer[net.Conn]
 	trace := &httptrace.ClientTrace{
 		GotConn: func(i httptrace.GotConnInfo) { conn.Store(&i.Conn) },
@@ -90,6 +98,7 @@ func (t doomedConns) RoundTrip(r *http.Request) (*http.Response, error) {
 		res.Header.Get("Server") != "MinIO" || res.ContentLength <= 0 || held == nil {
 		return res, err
 	}
+
 	// Reading the body would let another request take the connection.
 	_, _ = (*held).Close(), res.Body.Close()
 	res.Body = io.NopCloser(strings.NewReader(preconditionFailed))
@@ -109,6 +118,7 @@ func (t throttleBackoff) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil || !isThrottled(res.StatusCode) {
 		return res, err
 	}
+
 	delay := time.Second/2 + rand.N(time.Second)
 	if seconds, err := strconv.ParseUint(res.Header.Get("Retry-After"), 10, 16); err == nil {
 		delay = time.Duration(seconds) * time.Second

@@ -15,6 +15,7 @@ import (
 // about 4 MiB.
 const maxResult = 32 << 20
 
+// noResult replaces a body that is neither the expected result nor an error.
 const noResult = `<Error><Code>InternalError</Code>` +
 	`<Message>the response had status 200 but no result</Message></Error>`
 
@@ -28,14 +29,17 @@ func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 	lists := r.Method == http.MethodGet && r.URL.Query().Has("list-type")
 	writes := r.Header.Get("X-Amz-Copy-Source") != "" ||
 		(r.Method == http.MethodPost && r.URL.Query().Has("uploadId"))
+
 	res, err := t.next.RoundTrip(r)
 	if err != nil || res.StatusCode != http.StatusOK || (!lists && !writes) {
 		return res, err
 	}
+
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxResult))
 	if err = errors.Join(err, res.Body.Close()); err != nil {
 		return nil, err
 	}
+
 	root := rootElement(body)
 	if root == "Error" || (lists && !strings.HasPrefix(root, "List")) || (writes && !hasETag(body)) {
 		res.StatusCode = http.StatusInternalServerError
@@ -44,6 +48,7 @@ func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 			body = []byte(noResult)
 		}
 	}
+
 	res.Body = io.NopCloser(bytes.NewReader(body))
 	res.ContentLength = int64(len(body))
 	return res, nil

@@ -21,18 +21,21 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
+
 	d := &driver{cfg: cfg}
 	d.features.Store(&features{})
 	err := d.connect()
 	if err != nil {
 		return nil, err
 	}
+
 	if d.sse, err = cfg.encryption(); err != nil {
 		return nil, fmt.Errorf("s3store: Config.KMSKeyID: %w", err)
 	}
 	if cfg.Prefix != "" {
 		d.prefix = cfg.Prefix + "/"
 	}
+
 	limited, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
 	defer cancel()
 	if err := d.open(limited); err != nil {
@@ -46,20 +49,21 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	return filestore.New(d), nil
 }
 
+// driver implements filestore.Driver and its optional interfaces.
 type driver struct {
 	core   *minio.Core
 	slow   *minio.Core // for requests that may take slowTimeout
 	cfg    Config
-	prefix string
+	prefix string // Config.Prefix and a slash, or ""
 
 	aborts    aborts
 	queue     keyQueue
-	closeIdle func()
+	closeIdle func() // closes the idle connections of the driver's own transports
 	sse       encrypt.ServerSide
 
 	keys    *keySource
 	creds   *credentials.Credentials
-	tracing sync.Mutex
+	tracing sync.Mutex // serializes the writes to Config.Trace
 
 	features atomic.Pointer[features]
 	probing  atomic.Pointer[probeRun]
@@ -71,6 +75,7 @@ type driver struct {
 	retains               atomic.Bool // the last deletion of a probe's version was refused
 }
 
+// key returns the name of an object in the bucket.
 func (d *driver) key(key string) string { return d.prefix + key }
 
 func (d *driver) Capabilities() filestore.Capabilities {
@@ -99,10 +104,12 @@ func (d *driver) Close() error {
 	return nil
 }
 
+// head sends a HEAD request for an object, and translates its error.
 func (d *driver) head(ctx context.Context, key string) (minio.ObjectInfo, error) {
 	if err := d.keys.await(ctx); err != nil {
 		return minio.ObjectInfo{}, err
 	}
+
 	i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), minio.StatObjectOptions{})
 	i.Key = d.key(key)
 	return i, d.translateError(ctx, err)

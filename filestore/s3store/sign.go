@@ -32,6 +32,7 @@ func UploadHeader(cfg Config, opts *filestore.SignOptions) http.Header {
 	if cfg.StorageClass != "" {
 		h.Set("X-Amz-Storage-Class", cfg.StorageClass)
 	}
+
 	if opts != nil && opts.ContentType != "" {
 		h.Set("Content-Type", opts.ContentType)
 	}
@@ -54,6 +55,7 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	if err != nil {
 		return "", d.translateError(ctx, err)
 	}
+
 	query := url.Values{}
 	var header http.Header
 	if opts.Method == http.MethodPut {
@@ -63,6 +65,7 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	} else if query, err = d.bindDownload(ctx, key, opts); err != nil {
 		return "", err
 	}
+
 	u, err := client.PresignHeader(ctx, opts.Method, d.cfg.Bucket, d.key(key), opts.TTL, query, header)
 	if err != nil {
 		return "", d.translateError(ctx, err)
@@ -100,6 +103,7 @@ func (d *driver) bindUpload(ctx context.Context, key string, opts filestore.Sign
 		return nil, fmt.Errorf("%w: this server reads a backslash as a slash: "+
 			"use a key without one for a signed upload", filestore.ErrInvalidKey)
 	}
+
 	if opts.Filename == path.Base(key) {
 		opts.Filename = ""
 	}
@@ -109,12 +113,14 @@ func (d *driver) bindUpload(ctx context.Context, key string, opts filestore.Sign
 	} else if opts.Size > 0 {
 		h.Set("Content-Length", strconv.FormatInt(opts.Size, 10))
 	}
+
 	if len(h) == 0 {
 		h = nil
 	} else if d.cfg.SignV2 {
 		return nil, fmt.Errorf("%w: with Config.SignV2, a link cannot enforce %v",
 			errors.ErrUnsupported, slices.Sorted(maps.Keys(h)))
 	}
+
 	return h, d.guard(ctx, key, &filestore.PutOptions{})
 }
 
@@ -124,10 +130,12 @@ func (d *driver) linkClient(ctx context.Context) (*minio.Client, error) {
 	if d.cfg.PublicEndpoint == "" {
 		return d.core.Client, nil
 	}
+
 	region, err := d.core.GetBucketLocation(ctx, d.cfg.Bucket) // cached
 	if err != nil {
 		return nil, err
 	}
+
 	u, _ := d.cfg.publicURL()
 	return minio.New(u.Host, &minio.Options{
 		Creds:        d.creds,

@@ -15,11 +15,11 @@ import (
 
 // SeaweedFS stores `a\b` as "a/b", so two keys can name one object. An object that is written with
 // a backslash therefore records its key, and no other spelling may replace it. An object without
-// that record belongs to the name under which it is listed, unless an earlier release wrote it:
-// those recorded nothing, so their objects may belong to any spelling.
+// that record belongs to the name under which it is listed, unless release 0.1.0 wrote it: that
+// release recorded nothing, so its objects may belong to any spelling.
 
-// putMarker returns the metaPut of a write: its ID, a colon and the spelling of key. Earlier
-// releases wrote only an ID. They hide this metadata from the application, unlike any new name.
+// putMarker returns the metaPut of a write: its ID, a colon and the spelling of key. Release 0.1.0
+// wrote only an ID. It hides this metadata from the application, unlike any new name.
 func (d *driver) putMarker(key, id string) string { return id + ":" + d.spelling(key) }
 
 // spelling returns the form in which key is recorded, or "" if the server keeps key as it is.
@@ -55,6 +55,7 @@ func (d *driver) checkSpelling(ctx context.Context, key string) error {
 	if !d.server().foldsBackslash {
 		return nil
 	}
+
 	i, err := d.head(ctx, key)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -73,6 +74,7 @@ func (d *driver) checkOwner(key string, i minio.ObjectInfo) error {
 	if recorded == d.spelling(key) || isFromEarlierRelease(i) {
 		return nil
 	}
+
 	owner, _ := url.QueryUnescape(recorded)
 	if owner == "" {
 		owner = d.server().listedName(key)
@@ -81,7 +83,7 @@ func (d *driver) checkOwner(key string, i minio.ObjectInfo) error {
 		"use that key, or move the object from there", filestore.ErrInvalidKey, owner)
 }
 
-// isFromEarlierRelease reports whether i was written by a release that recorded no spelling.
+// isFromEarlierRelease reports whether i was written by release 0.1.0, which recorded no spelling.
 func isFromEarlierRelease(i minio.ObjectInfo) bool {
 	put := i.Metadata.Get("X-Amz-Meta-" + metaPut)
 	sum := i.Metadata.Get("X-Amz-Meta-" + metaSHA256)
@@ -94,7 +96,7 @@ func (d *driver) Rename(ctx context.Context, from, to string) error {
 	if d.storedName(from) != d.storedName(to) {
 		return errors.ErrUnsupported
 	}
-	o, err := d.source(ctx, from)
+	o, err := d.statSource(ctx, from)
 	if err == nil {
 		_, err = d.copyObject(ctx, o, to)
 		err = d.translateError(ctx, err)

@@ -18,6 +18,7 @@ func stallDialer(d *net.Dialer, limit time.Duration) func(ctx context.Context, n
 	}
 }
 
+// stallConn is a connection on which each Read and Write has its own deadline.
 type stallConn struct {
 	net.Conn
 	limit time.Duration

@@ -16,6 +16,7 @@ func (h *Handler) Run(ctx context.Context) error {
 		if _, err := h.Cleanup(ctx); err != nil && ctx.Err() == nil {
 			h.cfg.Logger.WarnContext(ctx, "upload cleanup failed", "err", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -33,6 +34,7 @@ func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 	var errs []error
 	prefix := h.cfg.Prefix + "/"
 	cutoff := time.Now().Add(-h.cfg.TTL)
+
 	for entry, err := range h.cfg.Store.List(ctx, prefix, "/") {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
@@ -42,9 +44,10 @@ func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 		if !ok || !validID.MatchString(id) {
 			continue
 		}
+
 		idle, err := h.idleSince(ctx, id, cutoff)
 		if idle {
-			if err = h.settle(ctx, id); err == nil {
+			if err = h.finishIdle(ctx, id); err == nil {
 				err = h.remove(ctx, id)
 			}
 			if err == nil {
@@ -55,49 +58,55 @@ func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 			errs = append(errs, fmt.Errorf("filetus: cleanup of %s: %w", id, err))
 		}
 	}
+
 	if err := errors.Join(h.removeStaleClaims(ctx), h.removeTickets(ctx, cutoff)); err != nil {
 		errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
 	}
 	return removed, errors.Join(errs...)
 }
 
-// settle finishes an idle upload, so that removing it leaves no file that the application does not
-// know of.
-func (h *Handler) settle(ctx context.Context, id string) error {
+// finishIdle finishes an idle upload, so that removing it leaves no file that the application does
+// not know of.
+func (h *Handler) finishIdle(ctx context.Context, id string) error {
 	u, err := h.load(ctx, id)
 	switch {
 	case isFinal(err): // The state is missing or damaged.
 		return nil
 	case err != nil:
 		return err
-	case u.Rejection != nil:
+	case u.Rejection != nil: // Its file is withdrawn, unless finish has to decide that.
 		if undecided, err := u.undecided(ctx); err != nil {
 			return err
 		} else if !undecided {
 			return u.withdraw(ctx)
 		}
-	case !u.unconfirmed():
+	case !u.unconfirmed(): // It is completed, or lacks bytes.
 		return nil
 	}
-	o, err := h.current(ctx, u.Key)
+
+	o, err := h.statUncached(ctx, u.Key)
 	if err = cmp.Or(err, u.inferJoined(ctx)); err != nil {
 		return err
 	}
-	if !u.isContentOf(o) && (u.Phase == joined || (o != nil && o.Modified.After(u.saved))) {
+	if !u.isContentOf(o) && (u.Phase == joined || (o != nil && o.Modified.After(u.savedAt))) {
 		return nil // The key has been written or deleted since, and that must stand.
 	}
+
+	// A request on this node may be finishing the upload already. Cleanup then shares its result.
 	select {
 	case result := <-h.finishing.DoChan(id, func() (any, error) { return nil, u.finish(ctx) }):
 		err = result.Err
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
+
 	if err != nil && !isFinal(err) {
 		return fmt.Errorf("the file %q is not confirmed: %w", u.Key, err)
 	}
 	return nil
 }
 
+// removeStaleClaims deletes the claims of all uploads that are gone.
 func (h *Handler) removeStaleClaims(ctx context.Context) error {
 	var errs []error
 	for entry, err := range h.cfg.Store.List(ctx, h.cfg.Prefix+"/", "/") {
@@ -120,7 +129,8 @@ func (h *Handler) removeStaleClaim(ctx context.Context, key string) error {
 	return ignoreMissing(err)
 }
 
-// idleSince looks at all objects of an upload, because a crash can leave parts without a state.
+// idleSince reports whether an upload has objects, none of which was written after cutoff. It looks
+// at all of them, because a crash can leave parts without a state.
 func (h *Handler) idleSince(ctx context.Context, id string, cutoff time.Time) (idle bool, err error) {
 	for o, err := range h.cfg.Store.List(ctx, h.folder(id), "") {
 		if err != nil || o.Modified.After(cutoff) {
@@ -131,7 +141,8 @@ func (h *Handler) idleSince(ctx context.Context, id string, cutoff time.Time) (i
 	return idle, nil
 }
 
-// remove deletes the state first, so that no client resumes an upload that has lost parts.
+// remove deletes all objects of an upload. It deletes the state first, so that no client resumes an
+// upload that has lost parts.
 func (h *Handler) remove(ctx context.Context, id string) error {
 	err := h.cfg.Store.Delete(ctx, h.stateKey(id))
 	if err = ignoreMissing(err); err == nil {

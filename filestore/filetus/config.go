@@ -91,22 +91,26 @@ func (c *Config) complete() (*url.URL, error) {
 	bad := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("filetus: Config."+format, args...))
 	}
+
 	minPart := max(c.MaxSize, 0)/(maxParts/2) + 1
 	c.Prefix = cmp.Or(strings.TrimSuffix(c.Prefix, "/"), "tus")
 	c.PartSize = cmp.Or(c.PartSize, max(4<<20, min(minPart, 64<<20)))
 	c.TTL = cmp.Or(c.TTL, 24*time.Hour)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
+
 	if c.Store == nil || c.Store.Capabilities().ReadOnly {
 		bad("Store is nil or read-only: give the writable store that all nodes share")
 	} else if limit := maxObject(c.Store); limit > 0 && limit < c.MaxSize {
 		c.Logger.Warn("upload size is limited by the store", "max_size", c.MaxSize, "limit", limit)
 		c.MaxSize = limit
 	}
+
 	base, err := url.Parse(c.BaseURL)
 	if err != nil || strings.ContainsAny(c.BaseURL, "?#") ||
 		(base.Host == "" && !strings.HasPrefix(c.BaseURL, "/")) {
 		bad(`BaseURL is %q: give a URL or path without a query, such as "/uploads/"`, c.BaseURL)
 	}
+
 	if c.MaxSize <= 0 {
 		bad("MaxSize is %d: give the size of the largest file in bytes", c.MaxSize)
 	}
@@ -119,15 +123,17 @@ func (c *Config) complete() (*url.URL, error) {
 	if c.TTL < time.Millisecond {
 		bad("TTL is %s: give a duration such as time.Hour, or 0 for 24 hours", c.TTL)
 	}
+
 	for _, origin := range c.AllowOrigins {
 		if u, err := url.Parse(origin); err != nil || origin != u.Scheme+"://"+u.Host {
 			bad(`AllowOrigins has %q: give a scheme and host, such as "https://example.com"`, origin)
 		}
 	}
+
 	return base, errors.Join(errs...)
 }
 
-// maxObject returns the size of the largest file that s can store if it is told the size, or 0 if
+// maxObject returns the size of the largest file that s can store if it is given the size, or 0 if
 // there is no limit.
 func maxObject(s *filestore.Store) int64 {
 	return cmp.Or(s.PartLimits().MaxObject, s.Capabilities().MaxObject)

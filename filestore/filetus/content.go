@@ -35,6 +35,7 @@ func newContent(ctx context.Context, store *filestore.Store, parts []filestore.O
 	return c
 }
 
+// size returns the total size of the parts.
 func (c *content) size() int64 {
 	if len(c.ends) == 0 {
 		return 0
@@ -45,6 +46,7 @@ func (c *content) size() int64 {
 func (c *content) ReadAt(b []byte, offset int64) (n int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for n < len(b) && c.err == nil {
 		at := offset + int64(n)
 		if at >= c.size() {
@@ -63,6 +65,7 @@ func (c *content) readPart(b []byte, offset int64) (n int, err error) {
 	part := c.parts[i]
 	left := c.ends[i] - offset
 	b = b[:min(int64(len(b)), left)]
+
 	if c.open == nil || c.next != offset {
 		c.closePart()
 		opts := &filestore.GetOptions{Offset: part.Size - left, Length: left}
@@ -74,9 +77,11 @@ func (c *content) readPart(b []byte, offset int64) (n int, err error) {
 		}
 		c.end = offset + opts.Length
 	}
+
 	if n, err = io.ReadFull(c.open, b); err != nil {
 		return n, fmt.Errorf("filetus: read %q: %v", part.Key, err) // It must not look like io.EOF.
 	}
+
 	c.next = offset + int64(n)
 	if c.next == c.end {
 		c.closePart()
@@ -96,6 +101,7 @@ func (c *content) cached() *io.SectionReader {
 	return io.NewSectionReader(ahead, 0, c.size())
 }
 
+// closePart closes the open part, if any.
 func (c *content) closePart() {
 	if c.open != nil {
 		_ = c.open.Close()

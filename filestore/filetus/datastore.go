@@ -33,6 +33,7 @@ const (
 	postFinishTimeout = 30 * time.Second
 )
 
+// storableType matches the content types that filestore.PutOptions can hold.
 var storableType = regexp.MustCompile(`^[ -~]{0,255}$`)
 
 // dataStore adapts uploads to the interfaces of tusd.
@@ -42,6 +43,7 @@ func (s dataStore) NewUpload(ctx context.Context, info tusd.FileInfo) (tusd.Uplo
 	exchangeOf(ctx).creates = true
 	r := exchangeOf(ctx).request
 	u := &upload{h: s.h, state: state{Upload: describe(info), Header: r.Header.Get("Upload-Metadata")}}
+
 	switch {
 	case r.Header.Get("Upload-Concat") != "": // tusd would take each fragment for a whole file.
 		return nil, tusd.ErrConcatenationUnsupported
@@ -60,18 +62,22 @@ func describe(info tusd.FileInfo) Upload {
 	if info.SizeIsDeferred {
 		u.Size = -1
 	}
+
 	u.Filename = strings.ToValidUTF8(cmp.Or(m["filename"], m["name"]), "_")
 	segment := filestore.KeyFromName(u.Filename)
 	if len(u.Filename) > maxFilename || strings.ContainsFunc(u.Filename, unicode.IsControl) {
 		u.Filename = segment
 	}
+
 	if kind := cmp.Or(m["filetype"], m["type"]); storableType.MatchString(kind) {
 		u.ContentType = strings.TrimSpace(kind)
 	}
+
 	u.Key = "uploads/" + u.ID + "/" + segment
 	return u
 }
 
+// create calls OnCreate, which cannot change the ID or the size, and writes the first state.
 func (u *upload) create(ctx context.Context, r *http.Request) error {
 	if hook := u.h.cfg.OnCreate; hook != nil {
 		chosen := u.Upload
@@ -82,12 +88,14 @@ func (u *upload) create(ctx context.Context, r *http.Request) error {
 		chosen.Size = u.Size
 		u.Upload = chosen
 	}
+
 	if err := filestore.CheckKey(u.Key); err != nil {
 		return Reject(http.StatusBadRequest, fmt.Sprint("the file cannot have this name: ", err))
 	}
+
 	u.Layout = newLayout(&u.h.cfg, u.Size)
 	// With the attributes of the file, this write fails now if the store would refuse them later.
-	err := u.write(ctx, u.state, u.attributes())
+	err := u.writeState(ctx, u.state, u.attributes())
 	if errors.Is(err, fs.ErrInvalid) {
 		u.h.cfg.Logger.WarnContext(ctx, "upload attributes are refused", "upload", u.ID, "err", err)
 		return Reject(http.StatusBadRequest, "the file cannot have this name, type or metadata")
@@ -95,16 +103,20 @@ func (u *upload) create(ctx context.Context, r *http.Request) error {
 	return err
 }
 
+// GetUpload loads an upload and calls OnRequest. An upload that has all its bytes does not expire
+// before it is confirmed or rejected.
 func (s dataStore) GetUpload(ctx context.Context, id string) (tusd.Upload, error) {
 	if exchangeOf(ctx).isHead() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, headLoadTimeout+s.h.slack)
+		ctx, cancel = context.WithTimeout(ctx, headLoadTimeout+s.h.testSlack)
 		defer cancel()
 	}
+
 	u, err := s.h.load(ctx, id)
-	if err == nil && time.Since(u.Updated) > s.h.cfg.TTL && !u.unconfirmed() {
+	if err == nil && time.Since(u.Updated) > s.h.cfg.TTL && !u.unconfirmed() { // It has expired.
 		err = tusd.ErrNotFound
 	}
+
 	if hook := s.h.cfg.OnRequest; hook != nil && err == nil {
 		err = hook(exchangeOf(ctx).request.WithContext(ctx), u.forHook())
 	}
@@ -135,9 +147,11 @@ func (u *upload) GetInfo(ctx context.Context) (info tusd.FileInfo, err error) {
 		Offset:         u.Offset,
 		MetaData:       u.ClientMetadata,
 	}
+
 	if u.Offset == u.Size {
 		err = u.FinishUpload(ctx)
 	}
+
 	// A client that got the rejection in response to HEAD would upload the file again. It is asked
 	// for the last byte instead, and gets the rejection and its message in response to that.
 	if exchangeOf(ctx).isHead() && u.Rejection != nil && !u.Rejection.Sent && u.Size > 0 && isFinal(err) {
@@ -170,10 +184,12 @@ func (u *upload) FinishUpload(ctx context.Context) error {
 	if err == nil || isFinal(err) || !x.creates {
 		return err
 	}
+
 	if u.Size > 0 {
 		x.offset = strconv.FormatInt(u.Size-1, 10)
 		return nil
 	}
+
 	if now, err := u.h.load(ctx, u.ID); err == nil && now.unconfirmed() {
 		_ = now.Terminate(ctx) // It logs its error, and Cleanup takes over.
 	}
@@ -186,23 +202,29 @@ func (u *upload) awaitFinish(ctx context.Context) error {
 	if u.Phase == completed {
 		return nil
 	}
+
 	x := exchangeOf(ctx)
 	_ = http.NewResponseController(x).SetWriteDeadline(time.Time{}) // It may have none.
+
 	var timeout <-chan time.Time
 	if x.isHead() {
-		timeout = time.After(headFinishTimeout + u.h.slack)
+		timeout = time.After(headFinishTimeout + u.h.testSlack)
 	} else if x.creates && u.Size > 0 {
-		timeout = time.After(postFinishTimeout + u.h.slack)
+		timeout = time.After(postFinishTimeout + u.h.testSlack)
 	}
+
+	// The work gets a copy of the upload and its own context, because it may outlive this request.
+	// Concurrent requests on this node share it.
 	h := u.h
 	id := u.ID
 	view := *u
-	u.fresh = false
+	u.savedLastByte = false
 	finished := h.finishing.DoChan(id, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(h.cfg.TTL, time.Hour))
 		defer cancel()
 		return nil, h.publicError(ctx, id, view.finish(ctx))
 	})
+
 	select {
 	case result := <-finished:
 		if isFinal(result.Err) {
@@ -222,6 +244,7 @@ func (u *upload) noteRejection(ctx context.Context) {
 	if err != nil || now.Rejection == nil {
 		return
 	}
+
 	*u = *now
 	if x := exchangeOf(ctx); !u.Rejection.Sent && !x.isHead() && x.request.Context().Err() == nil {
 		u.Rejection.Sent = true
@@ -236,12 +259,14 @@ func (u *upload) Terminate(ctx context.Context) error {
 	if u.Offset != u.Size || u.Phase == completed || u.h.cfg.OnComplete == nil {
 		return u.h.clientError(ctx, u.ID, u.h.remove(ctx, u.ID))
 	}
+
 	if err := u.reject(ctx, tusd.ErrNotFound); err != nil {
 		return u.h.clientError(ctx, u.ID, err)
 	}
+
 	undecided, err := u.undecided(ctx)
 	if undecided {
-		ctx, cancel := context.WithTimeout(ctx, headFinishTimeout+u.h.slack)
+		ctx, cancel := context.WithTimeout(ctx, headFinishTimeout+u.h.testSlack)
 		defer cancel()
 		_ = u.awaitFinish(ctx) // It logs its error.
 	} else if err == nil {

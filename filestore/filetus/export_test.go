@@ -3,7 +3,7 @@ package filetus
 import "github.com/nines-go/nines/internal/stretch"
 
 // Stretch keeps the requests of h from timing out.
-func Stretch(h *Handler) { h.slack = stretch.Timeout }
+func Stretch(h *Handler) { h.testSlack = stretch.Timeout }
 
 // StretchLeases keeps h from renewing its leases, so that a stall adds no calls of the store.
-func StretchLeases(h *Handler) { h.leaseSlack = stretch.Timeout }
+func StretchLeases(h *Handler) { h.testLeaseSlack = stretch.Timeout }

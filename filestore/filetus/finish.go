@@ -25,22 +25,27 @@ var (
 // finish completes an upload that has all its bytes, or waits while another node does. If the upload
 // is rejected, finish withdraws its file and returns the rejection. It works on a copy of u.
 func (u upload) finish(ctx context.Context) error {
-	if !u.fresh {
+	if !u.savedLastByte {
 		now, err := u.h.loadUnleased(ctx, u.ID)
 		if err != nil {
 			return err
 		}
 		u = *now
 	}
+
 	if u.Offset != u.Size {
 		return tusd.ErrMismatchOffset
 	}
+
+	// The lease keeps other nodes from repeating the work; see lease.go.
 	release := func() {}
 	if u.unconfirmed() {
 		release = u.holdLease(ctx)
 	}
+
 	err := u.complete(ctx)
-	if err != nil && u.unconfirmed() && (u.Finisher != "" || u.step() != u.stored) {
+	// After a failure, the state is saved without its Finisher and with the steps that are done.
+	if err != nil && u.unconfirmed() && (u.Finisher != "" || u.step() != u.storedStep) {
 		u.Finisher = ""
 		_ = u.advance(ctx, u.state) // Otherwise the lease expires, and steps are repeated.
 	}
@@ -48,8 +53,9 @@ func (u upload) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	err = u.h.cfg.Store.RemoveParts(ctx, u.h.partsDir(u.ID))
-	if err = errors.Join(err, u.release(ctx)); err != nil {
+	if err = errors.Join(err, u.endClaim(ctx)); err != nil {
 		u.h.cfg.Logger.WarnContext(ctx, "upload parts are left for cleanup", "upload", u.ID, "err", err)
 	}
 	return nil
@@ -60,16 +66,20 @@ func (u upload) finish(ctx context.Context) error {
 // Several nodes may do this at once. If OnComplete succeeds on one of them, that outweighs a
 // rejection or cancellation on another, because the application has then recorded the file.
 func (u *upload) complete(ctx context.Context) (err error) {
-	if !u.fresh {
+	if !u.savedLastByte {
 		if err := u.inferJoined(ctx); err != nil {
 			return err
 		}
 	}
+
+	// Each iteration takes one step: it withdraws a rejected file, moves towards storing the file,
+	// records that OnComplete has accepted it, or calls OnComplete.
 	for accepted := false; u.Phase < completed; {
 		var undecided bool
 		if undecided, err = u.undecided(ctx); err != nil {
 			return err
 		}
+
 		switch {
 		case u.Rejection != nil && !accepted && !undecided:
 			if err := u.withdraw(ctx); err != nil {
@@ -89,13 +99,14 @@ func (u *upload) complete(ctx context.Context) (err error) {
 				err = u.reject(ctx, err)
 			}
 		}
+
 		if err != nil {
 			// The cause may be another node that was faster and has removed the parts.
 			now, loadErr := u.h.load(ctx, u.ID)
 			if loadErr != nil {
 				return loadErr
 			}
-			if now.stored == u.stored {
+			if now.storedStep == u.storedStep {
 				return err
 			}
 			*u = *now
@@ -120,8 +131,9 @@ func (u *upload) nextBeforeJoined(ctx context.Context, accepted bool) error {
 	return u.publish(ctx)
 }
 
-// damaged returns errDamaged if err means that a part is missing or has changed, and otherwise err.
-func (u *upload) damaged(ctx context.Context, err error) error {
+// asDamaged returns errDamaged if err means that a part is missing or has changed, and otherwise
+// err.
+func (u *upload) asDamaged(ctx context.Context, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, filestore.ErrCorrupt) {
 		return err
 	}
@@ -135,6 +147,7 @@ func (u *upload) publish(ctx context.Context) error {
 	if u.h.cfg.OnComplete == nil || u.hasOwnKey() {
 		return u.storeFile(ctx)
 	}
+
 	return u.withKeyLock(ctx, toPublish, func(ctx context.Context) error {
 		if err := u.checkUnchanged(ctx); err != nil { // Another node may have been faster.
 			return err
@@ -146,24 +159,30 @@ func (u *upload) publish(ctx context.Context) error {
 // hasOwnKey reports whether no other upload has the same key, as with the default one.
 func (u *upload) hasOwnKey() bool { return strings.Contains(u.Key, u.ID) }
 
+// storeFile joins the parts under the upload's key, and moves the upload to the phase joined. Only
+// with OnComplete can the file be rejected afterwards, so only then is the write reversible.
 func (u *upload) storeFile(ctx context.Context) (err error) {
 	if u.h.cfg.OnComplete == nil {
 		_, err = u.join(ctx, u.attributes(), nil)
 	} else {
 		err = u.joinReversibly(ctx)
 	}
+
 	switch {
 	case errors.Is(err, filestore.ErrInvalidKey):
 		u.h.cfg.Logger.WarnContext(ctx, "upload key is refused", "upload", u.ID, "err", err)
 		return errUnstorable
 	case err != nil:
-		return u.damaged(ctx, err)
+		return u.asDamaged(ctx, err)
 	}
+
 	if u.Rejection == nil {
 		u.Phase = joined
 		return nil
 	}
-	next := u.state // Other nodes would withdraw the file again.
+
+	// The rejection is cleared in the store at once, or other nodes would withdraw the file again.
+	next := u.state
 	next.Phase = joined
 	next.Rejection = nil
 	return u.advance(ctx, next)
@@ -177,11 +196,13 @@ func (u *upload) join(ctx context.Context, opts *filestore.PutOptions, beforeCom
 	if err != nil {
 		return filestore.Object{}, err
 	}
+
 	sum, err := u.hash()
 	if err != nil {
 		return filestore.Object{}, err
 	}
 	opts.Size, opts.SHA256 = u.Size, sum.Sum(nil)
+
 	if u.Layout.describes(parts) {
 		o, err := u.h.cfg.Store.JoinParts(ctx, u.Key, parts, opts, beforeCommit)
 		conditional := opts.IfAbsent || opts.IfMatch != "" // The caller tries again without it.
@@ -189,6 +210,7 @@ func (u *upload) join(ctx context.Context, opts *filestore.PutOptions, beforeCom
 			return o, err
 		}
 	}
+
 	r, w := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -198,6 +220,7 @@ func (u *upload) join(ctx context.Context, opts *filestore.PutOptions, beforeCom
 		}
 		w.CloseWithError(err)
 	})
+
 	o, err := u.h.cfg.Store.Put(ctx, u.Key, r, opts)
 	r.Close()
 	wg.Wait()

@@ -28,8 +28,8 @@ type Handler struct {
 
 	customPartSize bool // the application has set Config.PartSize
 
-	slack      time.Duration // added to the timeouts of requests; zero except in tests
-	leaseSlack time.Duration // likewise, added to the timers that renew a lease or give it up
+	testSlack      time.Duration // added to the timeouts of requests; zero except in tests
+	testLeaseSlack time.Duration // likewise, added to the timers that renew a lease or give it up
 }
 
 // New validates cfg and returns a Handler. It does not access the store.
@@ -39,6 +39,7 @@ func New(cfg Config) (*Handler, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	h := &Handler{cfg: cfg, id: rand.Text(), base: base, customPartSize: customPartSize}
 	composer := tusd.NewStoreComposer()
 	composer.UseCore(dataStore{h})
@@ -58,11 +59,13 @@ func New(cfg Config) (*Handler, error) {
 	return h, nil
 }
 
+// cors returns the CORS settings that allow exactly the given origins, or that disable CORS.
 func cors(origins []string) *tusd.CorsConfig {
 	var quoted []string
 	for _, origin := range origins {
 		quoted = append(quoted, regexp.QuoteMeta(origin))
 	}
+
 	c := tusd.DefaultCorsConfig
 	c.Disable = len(origins) == 0
 	c.AllowCredentials = true
@@ -74,6 +77,8 @@ func cors(origins []string) *tusd.CorsConfig {
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{ResponseWriter: w, request: r, base: h.base}
 	r = r.Clone(context.WithValue(r.Context(), exchangeKey{}, x))
+
+	// tusd is mounted at "/", so it gets only the last segment: an ID, or nothing for the base.
 	r.URL.Path = path.Base("/" + r.URL.Path)
 	if r.URL.Path == path.Base(h.base.Path) {
 		r.URL.Path = "/"
@@ -100,13 +105,16 @@ func (x *exchange) isHead() bool {
 		(r.Method == http.MethodPost && r.Header.Get("X-HTTP-Method-Override") == http.MethodHead)
 }
 
+// Unwrap lets http.ResponseController reach the server's ResponseWriter.
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
+// WriteHeader corrects the headers that tusd has set.
 func (x *exchange) WriteHeader(status int) {
 	// tusd uses the scheme and host of the request, which behind a proxy may be those of one node.
 	if location := x.Header().Get("Location"); location != "" {
 		x.Header().Set("Location", x.base.JoinPath(path.Base(location)).String())
 	}
+
 	if x.offset != "" {
 		x.Header().Set("Upload-Offset", x.offset)
 	}

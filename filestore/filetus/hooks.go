@@ -18,18 +18,21 @@ const callPrefix = "call-"
 func (u *upload) validate(ctx context.Context) error {
 	parts, err := u.allParts(ctx)
 	if err != nil {
-		return u.damaged(ctx, err)
+		return u.asDamaged(ctx, err)
 	}
+
 	c := newContent(ctx, u.h.cfg.Store, parts)
 	if c.size() != u.Size {
 		return errDamaged
 	}
+
 	err = recovering("OnValidate", func() error {
 		return u.h.cfg.OnValidate(ctx, u.forHook(), c.cached())
 	})
+
 	// A hook may take a failed read for a malformed file, or for a harmless one.
 	if readErr := c.close(); readErr != nil {
-		return u.damaged(ctx, readErr)
+		return u.asDamaged(ctx, readErr)
 	}
 	if isFinal(err) {
 		return u.reject(ctx, err)
@@ -37,6 +40,7 @@ func (u *upload) validate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	u.Validated = true
 	return u.checkUnchanged(ctx)
 }
@@ -46,15 +50,18 @@ func (u *upload) callOnComplete(ctx context.Context) error {
 	if u.h.cfg.OnComplete == nil {
 		return nil
 	}
+
 	store, call := u.h.cfg.Store, u.h.partsDir(u.ID)+callPrefix+rand.Text()
 	if _, err := store.WriteFile(ctx, call, nil, nil); err != nil {
 		return err
 	}
+
 	// A cancellation that has not seen the record has changed the state by now.
 	err := u.checkUnchanged(ctx)
 	if err == nil {
 		err = recovering("OnComplete", func() error { return u.h.cfg.OnComplete(ctx, u.forHook()) })
 	}
+
 	if err != nil {
 		_ = store.Delete(ctx, call) // If it remains, a cancellation calls the hook once more.
 	}
@@ -62,20 +69,22 @@ func (u *upload) callOnComplete(ctx context.Context) error {
 }
 
 // undecided reports whether the client has cancelled the upload while its file is under its key and
-// a call of OnComplete has no known result. Only another call can tell whether the file may go.
+// a call of OnComplete has no known result. Only another call can decide whether the file may go.
 func (u *upload) undecided(ctx context.Context) (bool, error) {
 	if u.Rejection == nil || u.Rejection.Code != tusd.ErrNotFound.ErrorCode {
 		return false, nil
 	}
-	if called, err := u.called(ctx); !called {
+
+	if called, err := u.hasCallRecord(ctx); !called {
 		return false, err
 	}
-	o, err := u.claimed(ctx)
+
+	o, err := u.claimedFile(ctx)
 	return o != nil, err
 }
 
-// called reports whether there is a record of a call of OnComplete.
-func (u *upload) called(ctx context.Context) (bool, error) {
+// hasCallRecord reports whether there is a record of a call of OnComplete.
+func (u *upload) hasCallRecord(ctx context.Context) (bool, error) {
 	for _, err := range u.h.cfg.Store.List(ctx, u.h.partsDir(u.ID)+callPrefix, "") {
 		return err == nil, err
 	}
@@ -88,7 +97,8 @@ func (u *upload) inferJoined(ctx context.Context) error {
 	if !u.unconfirmed() || u.Phase == joined {
 		return nil
 	}
-	called, err := u.called(ctx)
+
+	called, err := u.hasCallRecord(ctx)
 	if called {
 		u.Phase = joined
 	}

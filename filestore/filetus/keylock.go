@@ -18,10 +18,11 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-// Stores have no conditional delete, and some have no conditional write, so uploads take turns to
-// change a key. A node writes a ticket into the key's folder and then lists that folder. Of two nodes
-// that do so, at least one sees the other's ticket and backs off. The holder rewrites its ticket, and
-// one that is a lease older than a new one has expired. Both times are the storage's.
+// Stores have no conditional delete, and some have no conditional write, so a lock lets one upload
+// at a time change a key. A node writes a ticket into the key's folder and then lists that folder.
+// Of two nodes that do so, at least one sees the other's ticket and backs off. The holder rewrites
+// its ticket, and one that is a lease older than a new one has expired. Both times are the
+// storage's.
 const (
 	locksFolder = "keys.locks/"
 	lockLease   = 30 * time.Second
@@ -40,27 +41,30 @@ const (
 
 // keyLock is one node's ticket for a key.
 type keyLock struct {
-	store  *filestore.Store
-	folder string // has the tickets of the key
-	holder string // begins the names of the tickets that share the lock
-	ticket string
-	slack  time.Duration // Handler.leaseSlack
+	store     *filestore.Store
+	folder    string // has the tickets of the key
+	holder    string // begins the names of the tickets that share the lock
+	ticket    string
+	testSlack time.Duration // Handler.testLeaseSlack
 }
 
 // withKeyLock calls fn while no other upload changes the key.
 func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context.Context) error) error {
 	sum := sha256.Sum256([]byte(strings.ToLower(u.Key))) // The store may ignore case.
 	l := &keyLock{
-		store:  u.h.cfg.Store,
-		holder: u.ID + "-" + change + "-",
-		slack:  u.h.leaseSlack,
-		folder: fmt.Sprintf("%s/%s%x/", u.h.cfg.Prefix, locksFolder, sum),
+		store:     u.h.cfg.Store,
+		holder:    u.ID + "-" + change + "-",
+		testSlack: u.h.testLeaseSlack,
+		folder:    fmt.Sprintf("%s/%s%x/", u.h.cfg.Prefix, locksFolder, sum),
 	}
+
 	// The backoff has no fixed limit, or a crowd of uploads would only ever see each other's tickets.
 	first := time.Now()
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, max(2*time.Second, time.Since(first)/8)) {
 		began := time.Now()
 		free, err := l.try(ctx)
+		// The holder relies on a ticket only for lockTrust, so one that took long to check is given
+		// up.
 		if free && time.Since(began) < lockLease/2 {
 			err = l.hold(ctx, began, fn)
 			// After a failure of the store a write may still take effect, so the ticket has to expire.
@@ -69,10 +73,12 @@ func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context
 			}
 			return err
 		}
+
 		l.release(ctx)
 		if err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(wait/2 + mathrand.N(wait)):
 		case <-ctx.Done():
@@ -87,6 +93,7 @@ func (l *keyLock) try(ctx context.Context) (free bool, err error) {
 	if _, err := l.store.WriteFile(ctx, l.ticket, nil, nil); err != nil {
 		return false, err
 	}
+
 	var now, newest time.Time
 	for o, err := range l.store.List(ctx, l.folder, "") {
 		switch {
@@ -104,28 +111,32 @@ func (l *keyLock) try(ctx context.Context) (free bool, err error) {
 // hold renews the ticket, which was written after since, while it calls fn. If that fails, the
 // context of fn ends well before the ticket expires.
 func (l *keyLock) hold(ctx context.Context, since time.Time, fn func(context.Context) error) error {
-	trusted := lockTrust + l.slack
+	trusted := lockTrust + l.testSlack
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	expiry := time.AfterFunc(trusted-time.Since(since), cancel)
 	defer expiry.Stop()
+
 	done := make(chan struct{})
 	var renewals sync.WaitGroup
 	defer renewals.Wait() // A renewal that was cancelled could take effect after the release.
 	defer close(done)
+
 	renewals.Go(func() {
 		for n := 1; ctx.Err() == nil; n++ {
 			select {
 			case <-done:
 				return
-			case <-time.After(lockRenewal + l.slack):
+			case <-time.After(lockRenewal + l.testSlack):
 			}
+
 			began := time.Now()
 			if _, err := l.store.WriteFile(ctx, l.ticket, []byte(strconv.Itoa(n)), nil); err == nil {
 				expiry.Reset(trusted - time.Since(began))
 			}
 		}
 	})
+
 	return fn(ctx)
 }
 

@@ -17,7 +17,7 @@ import (
 // reaches the next multiple of the size writes them again as one whole part. The short parts stay
 // until the upload ends, because an earlier state may name them.
 //
-// An older release reads such parts like any others. If it adds one, it drops the layout, and the
+// Release 0.1.0 reads such parts like any others. If it adds one, it drops the layout, and the
 // upload is then streamed through the node that finishes it.
 
 // maxTail limits the short parts that one request has to read. A client that sends even smaller
@@ -52,6 +52,7 @@ func newLayout(cfg *Config, size int64) *layout {
 	if size < 0 {
 		size = cfg.MaxSize
 	}
+
 	least := max(limits.MinPart, (size-1)/int64(min(limits.MaxParts, maxParts/2))+1)
 	partSize := max(least, min(cfg.PartSize, limits.MaxPart))
 	if size <= partSize || partSize > limits.MaxPart {
@@ -60,6 +61,7 @@ func newLayout(cfg *Config, size int64) *layout {
 	return &layout{PartSize: partSize}
 }
 
+// seal returns the value of layout.Seal after one more part.
 func seal(previous []byte, part filestore.Object) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %d", previous, path.Base(part.Key), part.Version, part.Size))
 	return sum[:]
@@ -70,6 +72,7 @@ func (l *layout) describes(parts []filestore.Object) bool {
 	if l == nil || l.Parts == 0 {
 		return false
 	}
+
 	var sum []byte
 	for _, p := range parts {
 		sum = seal(sum, p)
@@ -114,11 +117,16 @@ func (u *upload) addAligned(ctx context.Context, src io.Reader, announced int64,
 	if u.tail() == 0 {
 		kept.Reset()
 	}
+
 	end, hasTail := u.boundary(), int64(kept.Len()) == u.Offset-u.Layout.Offset
 	if u.h.customPartSize && u.h.cfg.PartSize < end-u.Offset {
 		end = u.Offset + u.h.cfg.PartSize
 	}
 	src = io.LimitReader(src, end-u.Offset)
+
+	// If the part ends before the boundary, it joins the tail. If it can reach the boundary, the
+	// tail and src are written as one whole part: from memory if kept has the tail, and otherwise
+	// by reading the tail back, which is done only if the request has announced enough bytes.
 	switch {
 	case end < u.boundary():
 		if hasTail && end-u.Layout.Offset <= maxKeptTail {
@@ -129,6 +137,8 @@ func (u *upload) addAligned(ctx context.Context, src io.Reader, announced int64,
 	case announced >= end:
 		return u.replaceTail(ctx, u.state, src)
 	}
+
+	// The part is added to the tail. If that has reached the boundary after all, it is merged.
 	switch next, err = u.addPart(ctx, u.state, src); {
 	case err != nil:
 	case next.tail() > 0 && next.Offset == next.boundary():
@@ -144,12 +154,14 @@ func (u *upload) merge(ctx context.Context, s state) (state, error) {
 	return u.replaceTail(ctx, s, strings.NewReader(""))
 }
 
-// replaceTail returns s with one part in place of its tail, which holds the tail and then src.
+// replaceTail returns s with one part in place of its tail, which holds the tail and then src. It
+// checks the bytes of the tail against the hash of s, so that damage gets no new checksum.
 func (u *upload) replaceTail(ctx context.Context, s state, src io.Reader) (state, error) {
-	parts, err := u.chain(ctx, s.LastPart, s.tail(), nil)
+	parts, err := u.partChain(ctx, s.LastPart, s.tail(), nil)
 	if err != nil {
-		return s, u.damaged(ctx, err)
+		return s, u.asDamaged(ctx, err)
 	}
+
 	before := s.withoutTail()
 	want, err := s.hash()
 	if err != nil {
@@ -159,15 +171,17 @@ func (u *upload) replaceTail(ctx context.Context, s state, src io.Reader) (state
 	if err != nil {
 		return s, err
 	}
+
 	c := newContent(ctx, u.h.cfg.Store, parts)
 	tail := io.TeeReader(io.NewSectionReader(c, 0, c.size()), got)
 	next, err := u.addPart(ctx, before, io.MultiReader(tail, src))
 	readErr := c.close()
+
 	if err == nil && !bytes.Equal(got.Sum(nil), want.Sum(nil)) {
 		readErr = fmt.Errorf("the parts up to %q have changed: %w", s.LastPart, filestore.ErrCorrupt)
 	}
 	if readErr != nil {
-		return s, u.damaged(ctx, readErr)
+		return s, u.asDamaged(ctx, readErr)
 	}
 	return next, err
 }

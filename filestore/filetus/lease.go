@@ -22,12 +22,13 @@ const (
 	leasePoll    = time.Second
 )
 
+// leaseKey returns the key of the object that the holder of the lease rewrites.
 func (h *Handler) leaseKey(id string) string { return h.partsDir(id) + "lease" }
 
 // loadUnleased loads an upload once no other node is finishing it.
 func (h *Handler) loadUnleased(ctx context.Context, id string) (*upload, error) {
-	var seen string
-	var since time.Time
+	var seen string     // the last value of the lease
+	var since time.Time // when that value was first seen
 	for {
 		renewal, readErr := h.cfg.Store.ReadFile(ctx, h.leaseKey(id))
 		u, err := h.load(ctx, id)
@@ -37,6 +38,9 @@ func (h *Handler) loadUnleased(ctx context.Context, id string) (*upload, error) 
 		if err := ignoreMissing(readErr); err != nil {
 			return nil, err
 		}
+
+		// The upload is free if nobody holds the lease, this node does, or it has not changed for
+		// leaseTimeout.
 		if lease := cmp.Or(string(renewal), u.Finisher); lease == "" || strings.HasPrefix(lease, h.id) {
 			return u, nil
 		} else if lease != seen {
@@ -45,6 +49,7 @@ func (h *Handler) loadUnleased(ctx context.Context, id string) (*upload, error) 
 		} else if time.Since(since) > leaseTimeout {
 			return u, nil
 		}
+
 		if err := backoff.Sleep(ctx, leasePoll/2+mathrand.N(leasePoll)); err != nil {
 			return nil, err
 		}
@@ -61,16 +66,19 @@ func (u *upload) holdLease(ctx context.Context) (release func()) {
 		written = true
 		_, _ = store.WriteFile(renewing, key, []byte(node+rand.Text()), nil) // At worst it expires.
 	}
-	if !u.fresh {
+
+	if !u.savedLastByte {
 		renew()
 	}
-	interval := leaseRenewal + u.h.leaseSlack
+
+	interval := leaseRenewal + u.h.testLeaseSlack
 	var renewals sync.WaitGroup
 	renewals.Go(func() {
 		for backoff.Sleep(renewing, interval) == nil {
 			renew()
 		}
 	})
+
 	return func() {
 		stop()
 		renewals.Wait()

@@ -42,20 +42,23 @@ func (u *upload) receive(ctx context.Context, src io.Reader, length int64) (err 
 		if u.Parts == maxParts {
 			return Reject(http.StatusBadRequest, "the upload has too many parts: send larger chunks")
 		}
+
 		var next state
 		if u.Layout != nil {
 			next, err = u.addAligned(ctx, body, announced, kept)
 		} else {
 			next, err = u.addPart(ctx, u.state, io.LimitReader(body, u.h.cfg.PartSize))
 		}
+
 		if errors.Is(err, errDamaged) { // Another request may have finished and removed the parts.
-			if now, err := u.h.load(ctx, u.ID); err != nil || now.stored != u.stored {
+			if now, err := u.h.load(ctx, u.ID); err != nil || now.storedStep != u.storedStep {
 				return cmp.Or[error](err, tusd.ErrMismatchOffset)
 			}
 		}
 		if err != nil {
 			return err
 		}
+
 		if err := u.advance(ctx, next); err != nil {
 			return err // The part stays, since the state may have been saved after all.
 		}
@@ -68,6 +71,7 @@ func (u *upload) addPart(ctx context.Context, s state, src io.Reader) (state, er
 	if err != nil {
 		return s, err
 	}
+
 	name := rand.Text()
 	opts := &filestore.PutOptions{}
 	if s.Parts > 0 {
@@ -77,10 +81,12 @@ func (u *upload) addPart(ctx context.Context, s state, src io.Reader) (state, er
 		previous, _, _ := strings.Cut(s.LastPart, "-")
 		name += "-" + previous
 	}
+
 	o, err := u.h.cfg.Store.Put(ctx, u.h.partsDir(u.ID)+name, io.TeeReader(src, sum), opts)
 	if err != nil {
 		return s, err
 	}
+
 	s.Offset = s.Offset + o.Size
 	s.Parts = s.Parts + 1
 	s.LastPart = name
@@ -110,13 +116,15 @@ func (u *upload) allParts(ctx context.Context) ([]filestore.Object, error) {
 			listed[id] = o
 		}
 	}
-	return u.chain(ctx, u.LastPart, u.Parts, listed)
+	return u.partChain(ctx, u.LastPart, u.Parts, listed)
 }
 
-// chain returns the n parts that end with the named one. It needs no request for a part if listed,
-// which is indexed by ID, has that part and the one before.
-func (u *upload) chain(ctx context.Context, name string, n int, listed map[string]filestore.Object) (parts []filestore.Object, err error) {
+// partChain returns the n parts that end with the named one. It needs no request for a part if
+// listed, which is indexed by ID, has that part and the one before.
+func (u *upload) partChain(ctx context.Context, name string, n int, listed map[string]filestore.Object) (parts []filestore.Object, err error) {
 	for name != "" && len(parts) < n {
+		// The first of the n parts needs no predecessor. Where the listing does not show the link,
+		// the metadata does.
 		id, previousID, _ := strings.Cut(name, "-")
 		o, found := listed[id]
 		if previous, ok := listed[previousID]; found && (ok || len(parts) == n-1) {
@@ -128,10 +136,12 @@ func (u *upload) chain(ctx context.Context, name string, n int, listed map[strin
 		}
 		parts = append(parts, filestore.Object{Key: o.Key, Size: o.Size, Version: o.Version})
 	}
+
 	slices.Reverse(parts)
 	return parts, nil
 }
 
+// copyParts writes the content of the parts to w, in order.
 func (u *upload) copyParts(ctx context.Context, w io.Writer, parts []filestore.Object) error {
 	for _, part := range parts {
 		r, _, err := u.h.cfg.Store.Get(ctx, part.Key, nil)

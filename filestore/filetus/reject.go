@@ -23,8 +23,8 @@ import (
 
 const (
 	claimSuffix = ".claim"
-	// acceptedSuffix follows the ID in the claim of a completed upload. To older releases, the result
-	// names an upload that is gone.
+	// acceptedSuffix follows the ID in the claim of a completed upload. To release 0.1.1, the
+	// result names an upload that is gone.
 	acceptedSuffix = " accepted"
 	// joinAttempts limits the joins of one request. The last one replaces whatever is there, so
 	// that an upload to a key that is written all the time still ends.
@@ -41,6 +41,7 @@ type rejection struct {
 	Sent    bool   `json:"sent,omitempty"` // the client knows of it
 }
 
+// err returns the stored response as an error.
 func (r *rejection) err() error { return tusd.NewError(r.Code, r.Message, r.Status) }
 
 // isFinal reports whether err is a response that no retry of the same upload can change.
@@ -55,17 +56,19 @@ func isFinal(err error) bool {
 }
 
 // reject records the final response cause. The phase goes back, because the file is about to be
-// withdrawn and a node of an older release must not call OnComplete without it.
+// withdrawn and a node of release 0.1.0, which knows no rejections, must not call OnComplete
+// without it.
 func (u *upload) reject(ctx context.Context, cause error) error {
-	if u.Phase == joined && !u.Prepared { // An older release stored the file and made no claim.
-		o, err := u.h.current(ctx, u.Key)
-		if err == nil && o != nil && !o.Modified.After(u.saved) {
+	if u.Phase == joined && !u.Prepared { // Release 0.1.0 stored the file and made no claim.
+		o, err := u.h.statUncached(ctx, u.Key)
+		if err == nil && o != nil && !o.Modified.After(u.savedAt) {
 			err = u.claim(ctx, o.Version)
 		}
 		if err != nil {
 			return err
 		}
 	}
+
 	response, _ := errors.AsType[tusd.Error](cause)
 	next := u.state
 	next.Phase, next.Rejection = receiving, &rejection{
@@ -81,13 +84,14 @@ func (u *upload) reject(ctx context.Context, cause error) error {
 // is written during the join, it starts again, because a rejection would otherwise lose that write.
 func (u *upload) joinReversibly(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
-		old, err := u.h.current(ctx, u.Key)
+		old, err := u.h.statUncached(ctx, u.Key)
 		if err == nil {
-			err = u.keepEarlier(ctx, old, attempt > 1 || u.fresh)
+			err = u.keepEarlier(ctx, old, attempt > 1 || u.savedLastByte)
 		}
 		if err != nil {
 			return err
 		}
+
 		var o filestore.Object
 		if attempt < joinAttempts {
 			o, err = u.joinOver(ctx, old)
@@ -97,6 +101,7 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 		if err == nil {
 			return u.claim(ctx, o.Version)
 		}
+
 		if (!errors.Is(err, filestore.ErrPrecondition) && !errors.Is(err, fs.ErrExist)) || attempt == joinAttempts {
 			return err
 		}
@@ -114,14 +119,16 @@ func (u *upload) joinOver(ctx context.Context, old *filestore.Object) (filestore
 	if old != nil && can.IfMatch {
 		opts.IfMatch = old.Version
 	}
+
 	if opts.IfAbsent || opts.IfMatch != "" {
 		// Some servers support conditions only for small objects.
 		if o, err := u.join(ctx, opts, nil); !errors.Is(err, errors.ErrUnsupported) {
 			return o, err
 		}
 	}
+
 	return u.join(ctx, u.attributes(), func() error {
-		now, err := u.h.current(ctx, u.Key)
+		now, err := u.h.statUncached(ctx, u.Key)
 		if err == nil && stamp(now) != stamp(old) {
 			err = filestore.ErrPrecondition
 		}
@@ -139,6 +146,7 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 	if u.Prepared && stamp(o) == u.EarlierStamp {
 		return nil
 	}
+
 	next := u.state
 	next.Prepared = true
 	next.Earlier = ""
@@ -152,6 +160,7 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 		next.Earlier = "earlier-" + rand.Text()
 		next.EarlierOwner = owner
 	}
+
 	if next.Earlier != "" {
 		_, err = u.h.cfg.Store.Copy(ctx, u.Key, u.h.partsDir(u.ID)+next.Earlier)
 	}
@@ -167,9 +176,10 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 
 // withdraw replaces the upload's file with the earlier one, or deletes it. It can be repeated.
 func (u *upload) withdraw(ctx context.Context) error {
-	if o, err := u.claimed(ctx); o == nil {
+	if o, err := u.claimedFile(ctx); o == nil {
 		return err
 	}
+
 	return u.withKeyLock(ctx, toWithdraw, func(ctx context.Context) error {
 		now, err := u.h.load(ctx, u.ID)
 		if err != nil || now.Rejection == nil { // OnComplete may have succeeded on another node.
@@ -179,12 +189,14 @@ func (u *upload) withdraw(ctx context.Context) error {
 	})
 }
 
+// withdrawLocked is withdraw for a caller that holds the lock of the key.
 func (u *upload) withdrawLocked(ctx context.Context) error {
 	store := u.h.cfg.Store
-	o, err := u.claimed(ctx)
+	o, err := u.claimedFile(ctx)
 	if o == nil {
 		return err
 	}
+
 	var restored filestore.Object
 	if u.Earlier == "" {
 		err = ignoreMissing(store.Delete(ctx, u.Key))
@@ -197,6 +209,7 @@ func (u *upload) withdrawLocked(ctx context.Context) error {
 	if err != nil || u.EarlierOwner == "" || u.EarlierOwner == u.ID {
 		return err
 	}
+
 	// The restored file belongs to another upload, which may have been rejected in the meantime.
 	other, err := u.h.load(ctx, u.EarlierOwner)
 	if errors.Is(err, tusd.ErrNotFound) || (err == nil && other.Phase == completed) {
@@ -214,23 +227,26 @@ func (u *upload) withdrawLocked(ctx context.Context) error {
 // claim records that the upload wrote the file under its key, if that has the given version and
 // the upload's content.
 func (u *upload) claim(ctx context.Context, version string) error {
-	o, err := u.h.current(ctx, u.Key)
+	o, err := u.h.statUncached(ctx, u.Key)
 	if u.isContentOf(o) && o.Version == version {
 		_, err = u.h.cfg.Store.WriteFile(ctx, u.h.claimKey(o), []byte(u.ID), nil)
 	}
 	return err
 }
 
-// release ends the claim of a completed upload. If others can have the same key, it leaves a record,
-// because one with the same content would take an unclaimed file for its own; see keepEarlier.
-func (u *upload) release(ctx context.Context) error {
+// endClaim ends the claim of a completed upload. If others can have the same key, it leaves a
+// record, because one with the same content would take an unclaimed file for its own; see
+// keepEarlier.
+func (u *upload) endClaim(ctx context.Context) error {
 	if !u.Prepared {
 		return nil
 	}
-	o, err := u.claimed(ctx)
+
+	o, err := u.claimedFile(ctx)
 	if o == nil {
 		return err
 	}
+
 	if u.hasOwnKey() {
 		return ignoreMissing(u.h.cfg.Store.Delete(ctx, u.h.claimKey(o)))
 	}
@@ -238,18 +254,20 @@ func (u *upload) release(ctx context.Context) error {
 	return err
 }
 
-// claimed returns the file under the upload's key if the upload has claimed it, or else nil.
-func (u *upload) claimed(ctx context.Context) (*filestore.Object, error) {
-	o, err := u.h.current(ctx, u.Key)
+// claimedFile returns the file under the upload's key if the upload has claimed it, or else nil.
+func (u *upload) claimedFile(ctx context.Context) (*filestore.Object, error) {
+	o, err := u.h.statUncached(ctx, u.Key)
 	if o == nil {
 		return nil, err
 	}
+
 	if id, err := u.h.owner(ctx, o); id != u.ID {
 		return nil, err
 	}
 	return o, nil
 }
 
+// isContentOf reports whether o, which may be nil, has the checksum of the upload's bytes.
 func (u *upload) isContentOf(o *filestore.Object) bool {
 	sum, err := u.hash()
 	return o != nil && err == nil && bytes.Equal(o.SHA256, sum.Sum(nil))
@@ -261,6 +279,7 @@ func (h *Handler) owner(ctx context.Context, o *filestore.Object) (string, error
 	return string(id), ignoreMissing(err)
 }
 
+// claimKey returns the key of the claim on one write of a file.
 func (h *Handler) claimKey(o *filestore.Object) string {
 	return h.cfg.Prefix + "/" + stamp(o) + claimSuffix
 }
@@ -275,9 +294,9 @@ func stamp(o *filestore.Object) string {
 	return fmt.Sprintf("%x", sum)
 }
 
-// current returns the attributes of the file under key, or nil if there is none. It opens the file,
-// because Stat may be served from the cache of a network file system.
-func (h *Handler) current(ctx context.Context, key string) (*filestore.Object, error) {
+// statUncached returns the attributes of the file under key, or nil if there is none. It opens the
+// file, because Stat may be served from the cache of a network file system.
+func (h *Handler) statUncached(ctx context.Context, key string) (*filestore.Object, error) {
 	r, o, err := h.cfg.Store.Get(ctx, key, &filestore.GetOptions{Length: 1})
 	if errors.Is(err, filestore.ErrInvalidKey) {
 		return nil, nil
@@ -289,6 +308,7 @@ func (h *Handler) current(ctx context.Context, key string) (*filestore.Object, e
 	return &o, nil
 }
 
+// ignoreMissing returns nil for fs.ErrNotExist, and any other error as it is.
 func ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -31,6 +31,7 @@ const (
 	completed // OnComplete has succeeded.
 )
 
+// state is the content of an upload's state object, as JSON. Nodes of different releases share it.
 type state struct {
 	Upload
 	Header    string    `json:"header,omitempty"` // Upload-Metadata, whose values need not be text
@@ -41,7 +42,8 @@ type state struct {
 	HashState []byte    `json:"hash_state,omitempty"` // SHA-256 of the bytes before Offset
 	Updated   time.Time `json:"updated"`
 
-	// Older releases ignore these fields, and drop them when they save the state.
+	// Release 0.1.0 ignores these fields, and drops them when it saves the state. Release 0.1.1
+	// does so with Finisher.
 	Prepared     bool       `json:"prepared,omitempty"`      // Earlier is known
 	Earlier      string     `json:"earlier,omitempty"`       // name of the replaced file's copy
 	EarlierOwner string     `json:"earlier_owner,omitempty"` // the upload that had claimed that file
@@ -52,7 +54,7 @@ type state struct {
 	Finisher     string     `json:"finisher,omitempty"`  // the first holder of the lease, until it fails
 }
 
-// step tells apart the states that an upload passes through.
+// step distinguishes the states that an upload passes through.
 type step struct {
 	lastPart, earlier             string
 	size                          int64
@@ -74,21 +76,24 @@ func (s *state) unconfirmed() bool {
 // Validated and the phase joined. They are saved with the next write, or when finishing fails.
 type upload struct {
 	state
-	h       *Handler
-	version string    // of the state object
-	saved   time.Time // when the state object was written, by the storage's clock
-	stored  step      // of the state object
-	fresh   bool      // this request has saved the last byte, so no node has begun to finish
+	h             *Handler
+	version       string    // of the state object
+	savedAt       time.Time // when the state object was written, by the storage's clock
+	storedStep    step      // of the state object
+	savedLastByte bool      // this request has saved the last byte, so no node has begun to finish
 }
 
 func (h *Handler) folder(id string) string   { return h.cfg.Prefix + "/" + id + folderSuffix }
 func (h *Handler) stateKey(id string) string { return h.folder(id) + "state" }
 func (h *Handler) partsDir(id string) string { return h.folder(id) + "parts/" }
 
+// load reads the state of an upload. It returns tusd.ErrNotFound if there is none, and errDamaged
+// if it cannot be decoded.
 func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
 	if !validID.MatchString(id) {
 		return nil, tusd.ErrNotFound
 	}
+
 	r, o, err := h.cfg.Store.Get(ctx, h.stateKey(id), nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, tusd.ErrNotFound
@@ -97,22 +102,24 @@ func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
 		return nil, err
 	}
 	defer r.Close()
+
 	b, err := io.ReadAll(r)
 	if err != nil {
 		return nil, err
 	}
-	u := &upload{h: h, version: o.Version, saved: o.Modified}
+
+	u := &upload{h: h, version: o.Version, savedAt: o.Modified}
 	if json.Unmarshal(b, &u.state) != nil {
 		return nil, errDamaged
 	}
-	u.ClientMetadata, u.stored = tusd.ParseMetadataHeader(u.Header), u.step()
+	u.ClientMetadata, u.storedStep = tusd.ParseMetadataHeader(u.Header), u.step()
 	return u, nil
 }
 
 // checkUnchanged returns ErrMismatchOffset if another request has taken the upload to another step.
 func (u *upload) checkUnchanged(ctx context.Context) error {
 	now, err := u.h.load(ctx, u.ID)
-	if err == nil && now.stored != u.stored {
+	if err == nil && now.storedStep != u.storedStep {
 		return tusd.ErrMismatchOffset
 	}
 	return err
@@ -126,29 +133,34 @@ func (u *upload) advance(ctx context.Context, next state) error {
 	} else if err := u.checkUnchanged(ctx); err != nil {
 		return err
 	}
-	err := u.write(ctx, next, opts)
+
+	err := u.writeState(ctx, next, opts)
 	if errors.Is(err, filestore.ErrPrecondition) {
 		return tusd.ErrMismatchOffset
 	}
 	return err
 }
 
-func (u *upload) write(ctx context.Context, next state, opts *filestore.PutOptions) error {
+// writeState saves next as the state and makes it that of u. The write that records the last byte
+// also makes this node the first holder of the lease.
+func (u *upload) writeState(ctx context.Context, next state, opts *filestore.PutOptions) error {
 	next.Updated = time.Now()
-	last := next.Offset == next.Size && (u.Offset != u.Size || u.Updated.IsZero())
-	if last { // An upload's own key holds no earlier file. If it does, keepEarlier notices.
+	reachesEnd := next.Offset == next.Size && (u.Offset != u.Size || u.Updated.IsZero())
+	if reachesEnd { // An upload's own key holds no earlier file. If it does, keepEarlier notices.
 		next.Finisher, next.Prepared = u.h.id, u.h.cfg.OnComplete != nil && u.hasOwnKey()
 	}
+
 	b, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
+
 	o, err := u.h.cfg.Store.WriteFile(ctx, u.h.stateKey(u.ID), b, opts)
 	if err == nil {
-		u.state, u.stored = next, next.step()
+		u.state, u.storedStep = next, next.step()
 		u.version = o.Version
-		u.saved = o.Modified
-		u.fresh = last
+		u.savedAt = o.Modified
+		u.savedLastByte = reachesEnd
 	}
 	return err
 }
@@ -161,6 +173,7 @@ func (u *upload) remaining() int64 {
 	return u.Size - u.Offset
 }
 
+// attributes returns the options that give the finished file its type, metadata and name.
 func (u *upload) attributes() *filestore.PutOptions {
 	opts := &filestore.PutOptions{ContentType: u.ContentType, Metadata: u.Metadata}
 	if u.h.cfg.Store.Capabilities().Headers {

@@ -32,6 +32,7 @@ var (
 	plainValue = regexp.MustCompile(`^[!-~]+( [!-~]+)*$`)
 )
 
+// metadata returns the metadata of a new blob. A pair that Azure cannot store goes into metaOwn.
 func metadata(opts *filestore.PutOptions, sum []byte, putID string) map[string]*string {
 	own := url.Values{fieldSHA256: {hex.EncodeToString(sum)}, fieldPut: {putID}}
 	if opts.ContentType == "" {
@@ -40,6 +41,7 @@ func metadata(opts *filestore.PutOptions, sum []byte, putID string) map[string]*
 	if opts.Expires != "" {
 		own.Set(fieldExpires, opts.Expires)
 	}
+
 	m := map[string]*string{}
 	for name, text := range opts.Metadata {
 		if name != metaOwn && plainName.MatchString(name) && plainValue.MatchString(text) {
@@ -48,10 +50,12 @@ func metadata(opts *filestore.PutOptions, sum []byte, putID string) map[string]*
 			own.Set(name, text)
 		}
 	}
+
 	m[metaOwn] = new(own.Encode())
 	return m
 }
 
+// headers returns the HTTP headers of a new blob.
 func headers(opts *filestore.PutOptions) *blob.HTTPHeaders {
 	optional := func(s string) *string {
 		if s == "" {
@@ -81,6 +85,8 @@ func object(key string, meta map[string]*string, p *container.BlobProperties) (o
 		ContentEncoding:    value(p.ContentEncoding),
 		ContentLanguage:    value(p.ContentLanguage),
 	}
+
+	// The pairs in metaOwn are merged with the others, and the driver's own are then taken out.
 	all := url.Values{}
 	for name, text := range meta {
 		name = strings.ToLower(name)
@@ -93,6 +99,7 @@ func object(key string, meta map[string]*string, p *container.BlobProperties) (o
 			all.Set(name, own.Get(name))
 		}
 	}
+
 	if sum, err := hex.DecodeString(all.Get(fieldSHA256)); err == nil && len(sum) == sha256.Size {
 		o.SHA256 = sum
 	}
@@ -100,6 +107,7 @@ func object(key string, meta map[string]*string, p *container.BlobProperties) (o
 		o.ContentType = ""
 	}
 	o.Expires = all.Get(fieldExpires)
+
 	for name := range all {
 		if !strings.HasPrefix(name, "nines-") {
 			if o.Metadata == nil {

@@ -54,6 +54,7 @@ var (
 	containerName = regexp.MustCompile(`^[a-z0-9$][a-z0-9-]{2,62}$`)
 )
 
+// check returns an error that names every invalid setting.
 func (c *Config) check() error {
 	var errs []error
 	if !accountName.MatchString(c.Account) {
@@ -65,6 +66,7 @@ func (c *Config) check() error {
 	if c.AccountKey != "" && c.Credential != nil {
 		errs = append(errs, errors.New("Config.AccountKey and Credential are both set: use one"))
 	}
+
 	u, err := url.Parse(c.Endpoint)
 	if c.Endpoint != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "") {
 		errs = append(errs, errors.New("Config.Endpoint is not valid: give an HTTP or HTTPS URL without a query"))
@@ -72,6 +74,7 @@ func (c *Config) check() error {
 	return errors.Join(errs...)
 }
 
+// driver implements filestore.Driver for one container.
 type driver struct {
 	container *container.Client
 	signer    *signer
@@ -93,10 +96,12 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	return filestore.New(d), nil
 }
 
+// newDriver creates the clients. It sends no request.
 func newDriver(cfg Config) (_ *driver, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+
 	transport := &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
 		MaxIdleConnsPerHost:   32,
@@ -111,6 +116,7 @@ func newDriver(cfg Config) (_ *driver, err error) {
 		Retry:     policy.RetryOptions{RetryDelay: 200 * time.Millisecond},
 		Telemetry: policy.TelemetryOptions{Disabled: true},
 	}}
+
 	endpoint := cmp.Or(cfg.Endpoint, "https://"+cfg.Account+".blob.core.windows.net")
 	s := &signer{container: cfg.Container}
 	var account *service.Client
@@ -133,20 +139,23 @@ func newDriver(cfg Config) (_ *driver, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &driver{account.NewContainerClient(cfg.Container), s, transport, cfg.ReadOnly}, nil
 }
 
-// isThrottled reports whether Azure itself, and not a proxy, has turned a request away.
+// isThrottled reports whether Azure itself, and not a proxy, has refused a request as busy.
 func isThrottled(r *http.Response) bool {
 	return r.Header.Get("X-Ms-Error-Code") == string(bloberror.ServerBusy)
 }
 
+// probe checks that the container can be listed, and that the account has a flat namespace.
 func (d *driver) probe(ctx context.Context) error {
 	one := &container.ListBlobsFlatOptions{MaxResults: new(int32(1))}
 	if _, err := d.container.NewListBlobsFlatPager(one).NextPage(ctx); err != nil {
 		return translate(ctx, err)
 	}
-	// Credentials that are limited to the container may not be allowed to ask this.
+
+	// Credentials that are limited to the container may not be allowed to make this request.
 	info, err := d.container.GetAccountInfo(ctx, nil)
 	if err == nil && value(info.IsHierarchicalNamespaceEnabled) {
 		return fmt.Errorf("%w: the account has a hierarchical namespace: use one without",
@@ -200,10 +209,11 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 // beyondAnyBlob is more bytes than a blob can have. It keeps extreme numbers out of requests.
 const beyondAnyBlob = 1 << 48
 
+// get sends one download request.
 func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
 	part := blob.HTTPRange{Offset: min(opts.Offset, beyondAnyBlob), Count: min(opts.Length, beyondAnyBlob)}
 	r, err := d.blob(key).DownloadStream(ctx, &blob.DownloadStreamOptions{Range: part})
-	if bloberror.HasCode(err, bloberror.InvalidRange) {
+	if bloberror.HasCode(err, bloberror.InvalidRange) { // The offset is at or past the end.
 		o, err := d.Stat(ctx, key)
 		if err == nil && o.Size > opts.Offset {
 			err = fmt.Errorf("%w: the object was replaced during the call", filestore.ErrBusy)
@@ -213,6 +223,8 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 	if err != nil {
 		return nil, filestore.Object{}, translate(ctx, err)
 	}
+
+	// The response to a range has the size of the whole blob in its Content-Range.
 	size := r.ContentLength
 	if part != (blob.HTTPRange{}) && (r.ContentRange != nil || value(size) > 0) {
 		_, total, _ := strings.Cut(value(r.ContentRange), "/")
@@ -227,6 +239,7 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 		return nil, filestore.Object{}, errors.New("the response lacks its length or range: " +
 			"check that no proxy changes it")
 	}
+
 	o, putID := object(key, r.Metadata, &container.BlobProperties{
 		ContentLength:      size,
 		ETag:               r.ETag,
@@ -237,6 +250,7 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 		ContentDisposition: r.ContentDisposition,
 		ContentLanguage:    r.ContentLanguage,
 	})
+
 	if isMarker(o, putID) {
 		r.Body.Close()
 		return nil, filestore.Object{}, fs.ErrNotExist
@@ -281,6 +295,7 @@ func translate(ctx context.Context, err error) error {
 	if !ok {
 		return translateSignIn(err)
 	}
+
 	status := response.StatusCode
 	cause := fmt.Errorf("the server responded with %d %s", status, response.ErrorCode)
 	switch bloberror.Code(response.ErrorCode) {
@@ -300,6 +315,7 @@ func translate(ctx context.Context, err error) error {
 	case bloberror.MD5Mismatch:
 		return fmt.Errorf("%w: %w", filestore.ErrCorrupt, cause)
 	}
+
 	switch status {
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return fmt.Errorf("%w: %w: check the credentials and their role", fs.ErrPermission, cause)
@@ -317,6 +333,7 @@ func translateSignIn(err error) error {
 			return fmt.Errorf("%w: %w", fs.ErrPermission, err)
 		}
 	}
+
 	if errors.Is(err, fs.ErrNotExist) { // A missing token file must not look like a missing object.
 		return errors.New(err.Error())
 	}

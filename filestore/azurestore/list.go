@@ -22,8 +22,9 @@ var pageSize int32 = 1000
 func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
 	return func(yield func(filestore.Object, error) bool) {
 		var held []filestore.Object
-		var floor string // no later page has a smaller key
+		var lowerBound string // no later page has a smaller key
 		omitted := map[string]error{}
+
 		for token, more := (*string)(nil), true; more; {
 			page, _, next, err := d.page(ctx, blobPrefix(prefix), delimiter, token)
 			if err != nil {
@@ -32,10 +33,11 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 			}
 			token = next
 			more = value(next) != ""
+
 			for _, o := range page {
 				name := o.Key
 				o.Key = keyOf(name)
-				floor = max(floor, orderedPart(name))
+				lowerBound = max(lowerBound, orderedPart(name))
 				switch {
 				case !strings.HasPrefix(o.Key, prefix):
 				case blobName(o.Key) != name:
@@ -45,14 +47,16 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 					held = append(held, o)
 				}
 			}
+
 			slices.SortFunc(held, func(a, b filestore.Object) int { return strings.Compare(a.Key, b.Key) })
 			held = slices.CompactFunc(held, func(a, b filestore.Object) bool { return a.Key == b.Key })
-			for ; len(held) > 0 && (!more || held[0].Key < floor); held = held[1:] {
+			for ; len(held) > 0 && (!more || held[0].Key < lowerBound); held = held[1:] {
 				if !yield(held[0], nil) {
 					return
 				}
 			}
 		}
+
 		if len(omitted) > 0 {
 			yield(filestore.Object{}, &filestore.OmittedError{Files: omitted})
 		}
@@ -100,6 +104,7 @@ func (d *driver) page(ctx context.Context, prefix, delimiter string, token *stri
 			page = append(page, filestore.Object{Key: value(folder.Name)})
 		}
 	}
+
 	for _, b := range blobs {
 		if o, putID := object(value(b.Name), b.Metadata, new(value(b.Properties))); isMarker(o, putID) {
 			markers = append(markers, o.Key)
@@ -123,6 +128,7 @@ func (d *driver) Prune(ctx context.Context, dir string) error {
 	if o, putID, _ := d.stat(ctx, dir); isMarker(o, putID) {
 		all = append(all, blobName(dir))
 	}
+
 	for token, more := (*string)(nil), true; more; {
 		files, markers, next, err := d.page(ctx, blobName(dir+"/"), "", token)
 		if err != nil || len(files) > 0 {
@@ -130,6 +136,7 @@ func (d *driver) Prune(ctx context.Context, dir string) error {
 		}
 		all, token, more = append(all, markers...), next, value(next) != ""
 	}
+
 	for _, name := range slices.Backward(all) {
 		_, err := d.container.NewBlobClient(name).Delete(ctx, nil)
 		if err = translate(ctx, err); err != nil && !errors.Is(err, fs.ErrNotExist) {

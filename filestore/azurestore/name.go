@@ -20,10 +20,12 @@ var (
 	unescapes = map[string]string{"%5C": `\`, "%2E": ".", "%25": "%"}
 )
 
+// blobName returns the name of the blob that holds key.
 func blobName(key string) string {
 	return needsEscape.ReplaceAllStringFunc(key, func(s string) string { return escapes[s[:1]] + s[1:] })
 }
 
+// keyOf reverses blobName. A name that blobName does not produce yields a key with another name.
 func keyOf(name string) string {
 	return isEscape.ReplaceAllStringFunc(name, func(s string) string { return unescapes[s[:3]] + s[3:] })
 }

@@ -38,6 +38,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if opts.Size > maxObject {
 		return filestore.Object{}, errTooLarge
 	}
+
 	u := &upload{blob: d.blob(key), id: rand.Text(), content: expect.NewReader(r, opts)}
 	if err := u.stage(ctx); err != nil {
 		return filestore.Object{}, err
@@ -62,7 +63,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		return current, nil
 	case ctx.Err() != nil:
 		err = ctx.Err()
-	case lookupFailed && !refused:
+	case lookupFailed && !refused: // Nothing shows that the condition has failed.
 	case opts.IfAbsent && (refused || statErr == nil):
 		err = fs.ErrExist
 	case opts.IfMatch != "" && (refused || current.Version != opts.IfMatch):
@@ -90,6 +91,7 @@ func (u *upload) stage(ctx context.Context) error {
 		if len(u.blocks) == blockblob.MaxBlocks {
 			return errTooLarge
 		}
+
 		// All writers of a blob share its blocks. The upload's ID keeps them apart, and the IDs of a
 		// blob must have one length, which is that of the SDK's own.
 		id := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%-59s%05d", u.id, len(u.blocks)))
@@ -102,6 +104,7 @@ func (u *upload) stage(ctx context.Context) error {
 	}
 }
 
+// body returns the bytes of buf as the body of a request, and the MD5 that protects them.
 func (u *upload) body() (io.ReadSeekCloser, blob.TransferValidationType) {
 	sum := md5.Sum(u.buf.Bytes())
 	return streaming.NopCloser(bytes.NewReader(u.buf.Bytes())), blob.TransferValidationTypeMD5(sum[:])
@@ -111,6 +114,7 @@ func (u *upload) body() (io.ReadSeekCloser, blob.TransferValidationType) {
 func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *filestore.Object) error {
 	o.Size, o.SHA256 = u.content.Size, u.content.Sum()
 	meta := metadata(opts, o.SHA256, u.id)
+
 	match := &blob.ModifiedAccessConditions{}
 	if opts.IfAbsent {
 		match.IfNoneMatch = new(azcore.ETagAny)
@@ -118,6 +122,7 @@ func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *file
 		match.IfMatch = new(azcore.ETag(strconv.QuoteToASCII(opts.IfMatch)))
 	}
 	conditions := &blob.AccessConditions{ModifiedAccessConditions: match}
+
 	if len(u.blocks) > 0 {
 		r, err := u.blob.CommitBlockList(ctx, u.blocks, &blockblob.CommitBlockListOptions{
 			Metadata:         meta,
@@ -127,6 +132,7 @@ func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *file
 		o.Version, o.Modified = version(r.ETag), value(r.LastModified)
 		return translate(ctx, err)
 	}
+
 	body, check := u.body()
 	r, err := u.blob.Upload(ctx, body, &blockblob.UploadOptions{
 		Metadata:                meta,

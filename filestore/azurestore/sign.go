@@ -36,10 +36,12 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 			return "", err
 		}
 	}
+
 	query, err := d.signer.sign(ctx, v)
 	if err != nil {
 		return "", err
 	}
+
 	link, err := url.Parse(d.container.URL())
 	if err != nil {
 		return "", err
@@ -63,6 +65,7 @@ type signer struct {
 	delegation atomic.Pointer[delegation]
 }
 
+// delegation is a user delegation key and the time when it expires.
 type delegation struct {
 	key    *service.UserDelegationCredential
 	expiry time.Time
@@ -89,15 +92,18 @@ func (host sendTo) Do(r *policy.Request) (*http.Response, error) {
 	return r.Next()
 }
 
+// sign returns the query of a link. With a user delegation key, it may shorten the link's lifetime.
 func (s *signer) sign(ctx context.Context, v sas.BlobSignatureValues) (sas.QueryParameters, error) {
 	v.ContainerName = s.container
 	if s.accountKey != nil {
 		return v.SignWithSharedKey(s.accountKey)
 	}
+
 	// A link ends with its key. The key lasts an hour longer, so that later links can use it.
 	now := time.Now().UTC()
 	ttl := min(v.ExpiryTime.Sub(now), maxDelegation-time.Hour)
 	v.ExpiryTime = now.Add(ttl)
+
 	d := s.delegation.Load()
 	if d == nil || d.expiry.Before(v.ExpiryTime) {
 		d = &delegation{expiry: v.ExpiryTime.Add(time.Hour)}
@@ -112,5 +118,6 @@ func (s *signer) sign(ctx context.Context, v sas.BlobSignatureValues) (sas.Query
 		}
 		s.delegation.Store(d)
 	}
+
 	return v.SignWithUserDelegation(d.key)
 }

@@ -22,11 +22,13 @@ const (
 // untyped is the type that is stored if none is given.
 const untyped = "application/octet-stream"
 
+// metadata returns the metadata of a new object. sum is its SHA-256, or nil if that is not known.
 func metadata(opts *filestore.PutOptions, sum []byte, putID string) map[string]string {
 	m := map[string]string{metaPut: putID}
 	for name, value := range opts.Metadata {
 		m[name] = filestore.EncodeMetadata(value)
 	}
+
 	if len(sum) > 0 {
 		m[metaSHA256] = hex.EncodeToString(sum)
 	}
@@ -52,6 +54,7 @@ func object(a *storage.ObjectAttrs) filestore.Object {
 		ContentDisposition: a.ContentDisposition,
 		ContentLanguage:    a.ContentLanguage,
 	}
+
 	for name, value := range a.Metadata {
 		switch value = filestore.DecodeMetadata(value); name {
 		case metaSHA256:
@@ -62,7 +65,7 @@ func object(a *storage.ObjectAttrs) filestore.Object {
 			o.ContentType = ""
 		case metaExpires:
 			o.Expires = value
-		case metaPut:
+		case metaPut: // It is hidden from the application.
 		default:
 			if o.Metadata == nil {
 				o.Metadata = map[string]string{}

@@ -22,7 +22,7 @@ func (d *driver) Delete(ctx context.Context, key string) error {
 
 	var attempts attempt.Log
 	err = d.bucket.Object(key).Retryer(storage.WithErrorFunc(func(err error) bool {
-		note(&attempts, err)
+		noteAttempt(&attempts, err)
 		return !attempts.InDoubt() && storage.ShouldRetry(err)
 	})).Delete(ctx)
 	if !attempts.InDoubt() || !storage.ShouldRetry(err) || before == nil {

@@ -39,6 +39,7 @@ type Config struct {
 // maxAttempts limits how often a request is sent. The SDK's default is no limit.
 const maxAttempts = 5
 
+// driver implements filestore.Driver for one bucket.
 type driver struct {
 	bucket   *storage.BucketHandle
 	insecure bool // the endpoint speaks plain HTTP
@@ -51,8 +52,9 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if cfg.Bucket == "" || strings.ContainsAny(cfg.Bucket, ":/") {
 		return nil, fmt.Errorf("gcsstore: Config.Bucket is %q: give only the name of a bucket", cfg.Bucket)
 	}
+
 	d := &driver{readOnly: cfg.ReadOnly}
-	// Downloads use the default XML API: with JSON reads, the SDK cannot ask for stored gzip.
+	// Downloads use the default XML API: with JSON reads, the SDK cannot request stored gzip.
 	opts := []option.ClientOption{storage.WithDisabledClientMetrics()}
 	if cfg.Credentials != nil {
 		opts = append(opts, option.WithAuthCredentials(cfg.Credentials))
@@ -65,14 +67,18 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 		d.insecure = u.Scheme == "http"
 		opts = append(opts, option.WithEndpoint(endpoint+"/storage/v1/"))
 	}
+
 	client, err := storage.NewClient(context.WithoutCancel(ctx), opts...) // It outlives this call.
 	if err != nil {
 		return nil, fmt.Errorf("gcsstore: %w", err)
 	}
+
 	// The pauses are long enough to outlast the limit of one write a second to an object.
 	client.SetRetry(storage.WithPolicy(storage.RetryAlways), storage.WithMaxAttempts(maxAttempts),
 		storage.WithBackoff(gax.Backoff{Initial: 500 * time.Millisecond, Max: 2 * time.Second}))
 	d.bucket = client.Bucket(cfg.Bucket)
+
+	// Listing one entry tests the bucket and the credentials.
 	objects := d.bucket.Objects(ctx, nil)
 	objects.PageInfo().MaxSize = 1
 	if _, err := objects.Next(); err != nil && err != iterator.Done {
@@ -116,8 +122,8 @@ func (d *driver) Capabilities() filestore.Capabilities {
 // client holds only idle connections, which time out.
 func (d *driver) Close() error { return nil }
 
-// note records the result of an attempt, which the SDK passes to the rule for retries.
-func note(attempts *attempt.Log, err error) {
+// noteAttempt records the result of an attempt, which the SDK passes to the rule for retries.
+func noteAttempt(attempts *attempt.Log, err error) {
 	if response, ok := errors.AsType[*googleapi.Error](err); ok {
 		attempts.NoteStatus(response.Code)
 	} else if err != nil {
@@ -139,12 +145,14 @@ func translate(ctx context.Context, err error) error {
 	case errors.Is(err, fs.ErrNotExist): // A missing token file must not look like a missing object.
 		return errors.New(err.Error())
 	}
+
 	if signIn, ok := errors.AsType[*auth.Error](err); ok && signIn.Response != nil {
 		switch signIn.Response.StatusCode {
 		case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
 			return fmt.Errorf("%w: %w", fs.ErrPermission, err)
 		}
 	}
+
 	if response, ok := errors.AsType[*googleapi.Error](err); ok {
 		switch response.Code {
 		case http.StatusPreconditionFailed:

@@ -39,6 +39,7 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 		if err != nil {
 			return nil, filestore.Object{}, translate(ctx, err)
 		}
+
 		length := attrs.Size - opts.Offset
 		if length <= 0 {
 			return http.NoBody, object(attrs), nil
@@ -48,6 +49,7 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 		} else {
 			length = -1 // Without a range, the SDK checks the CRC of a whole object.
 		}
+
 		r, err := download(ctx, d.bucket.Object(key).Generation(attrs.Generation), opts.Offset, length)
 		if !errors.Is(err, storage.ErrObjectNotExist) {
 			return r, object(attrs), translate(ctx, err)
@@ -65,6 +67,8 @@ type body struct {
 	cut    atomic.Bool // the SDK has begun another request since
 }
 
+// download opens length bytes from offset, or the rest of the object if length is -1. It fails if
+// the response has other bytes than the stored ones.
 func download(ctx context.Context, o *storage.ObjectHandle, offset, length int64) (_ io.ReadCloser, err error) {
 	b := &body{}
 	ctx, b.cancel = context.WithCancel(ctx)
@@ -74,11 +78,13 @@ func download(ctx context.Context, o *storage.ObjectHandle, offset, length int64
 			b.cancel()
 		}
 	}})
+
 	// Without ReadCompressed, the server unpacks gzip and ignores the range.
 	if b.r, err = o.ReadCompressed(true).NewRangeReader(ctx, offset, length); err != nil {
 		b.cancel()
 		return nil, err
 	}
+
 	b.opened.Store(true)
 	if b.r.Attrs.Decompressed || b.r.Attrs.StartOffset != offset || (length > 0 && b.r.Remain() != length) {
 		b.Close()
@@ -93,6 +99,7 @@ func (b *body) Read(p []byte) (int, error) {
 	if b.cut.Load() {
 		return 0, io.ErrUnexpectedEOF
 	}
+
 	if err != nil && err != io.EOF && b.r.Remain() == 0 { // Only the CRC is checked at the end.
 		err = fmt.Errorf("%w: %w", filestore.ErrCorrupt, err)
 	}

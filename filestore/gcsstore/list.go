@@ -41,6 +41,7 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 				return
 			}
 			more = next != ""
+
 			lastObject := ""
 			for _, attrs := range page {
 				lastObject = max(lastObject, attrs.Name)
@@ -50,6 +51,7 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 					held = append(held, object(attrs))
 				}
 			}
+
 			slices.SortFunc(held, func(a, b filestore.Object) int { return strings.Compare(a.Key, b.Key) })
 			for ; len(held) > 0 && (!more || lastObject == "" || held[0].Key <= lastObject); held = held[1:] {
 				if held[0].Key > last && !yield(held[0], nil) {

@@ -19,8 +19,10 @@ import (
 	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
+// chunkSize is the most bytes that one request of an upload carries.
 const chunkSize = 8 << 20
 
+// Put uploads the content. IfMatch names a generation.
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
 	opts = cmp.Or(opts, &filestore.PutOptions{})
 
@@ -81,7 +83,7 @@ func upload(
 	var retries retryLimit
 	target = target.Retryer(storage.WithErrorFunc(func(err error) bool {
 		if closing.Load() {
-			note(attempts, err)
+			noteAttempt(attempts, err)
 		}
 		return retries.allow(err)
 	}))
@@ -100,16 +102,19 @@ func upload(
 		w.CRC32C = crc32.Checksum(head.Bytes(), crc32.MakeTable(crc32.Castagnoli))
 		w.SendCRC32C = true
 	}
+
 	w.Metadata = metadata(opts, sum, id)
 	w.ContentType = cmp.Or(opts.ContentType, untyped) // The SDK would guess one.
 	w.CacheControl = opts.CacheControl
 	w.ContentDisposition = opts.ContentDisposition
 	w.ContentEncoding = opts.ContentEncoding
 	w.ContentLanguage = opts.ContentLanguage
+
+	// After a failure of the source, the writer is not closed, and abandon discards the upload.
 	if _, err = io.Copy(w, io.MultiReader(&head, c)); err == nil {
 		closing.Store(true)
 		err = w.Close()
-		note(attempts, err) // Newer SDKs do not pass the last permitted attempt to the rule.
+		noteAttempt(attempts, err) // Newer SDKs do not pass the last permitted attempt to the rule.
 	} else if err == c.Err {
 		return nil, err
 	}

@@ -34,9 +34,10 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	} else if signed.QueryParameters, err = d.bindDownload(ctx, key, opts); err != nil {
 		return "", err
 	}
+
 	signed.Expires = time.Now().Add(opts.TTL + time.Second/2) // The SDK rounds the lifetime down.
 
-	// Without a private key, the SDK asks the IAM service to sign, and takes no context for that.
+	// Without a private key, the SDK calls the IAM service to sign, and takes no context for that.
 	var link string
 	done := make(chan error, 1)
 	go func() {
@@ -44,6 +45,7 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 		link, err = d.bucket.SignedURL(key, signed)
 		done <- err
 	}()
+
 	select {
 	case <-ctx.Done():
 		return "", ctx.Err()
@@ -71,12 +73,14 @@ func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.S
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
+
 		passive := o.ContentType == "" || o.ContentType == untyped || media.Present(o.ContentType, true).Inline
 		inline = err == nil && passive && media.Present(kind, true).Inline
 		if inline {
 			query.Set("generation", o.Version)
 		}
 	}
+
 	query.Set("response-content-disposition", filestore.Disposition(opts.Filename, inline))
 	if kind != "" {
 		query.Set("response-content-type", media.Present(kind, inline).ContentType)

@@ -17,12 +17,13 @@ import (
 type span struct{ start, length int64 }
 
 // parseSpans returns the satisfiable ranges of a Range header. ServeContent decides what is sent;
-// the result only tells how much to request from the storage.
+// the result only determines how much to request from the storage.
 func parseSpans(header string, size int64) (spans []span) {
 	for spec := range strings.SplitSeq(strings.TrimPrefix(header, "bytes="), ",") {
 		first, last, _ := strings.Cut(spec, "-")
 		start, startErr := strconv.ParseInt(strings.TrimSpace(first), 10, 64)
 		end, endErr := strconv.ParseInt(strings.TrimSpace(last), 10, 64)
+
 		switch {
 		case startErr != nil && endErr == nil && end >= 0: // the last bytes
 			start, end = max(size-end, 0), size-1
@@ -51,15 +52,18 @@ type body struct {
 	err     error // the last failure of the storage
 }
 
+// Seek sends no request. Moving to another offset ends the open section.
 func (b *body) Seek(offset int64, whence int) (int64, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	switch whence {
 	case io.SeekCurrent:
 		offset += b.pos
 	case io.SeekEnd:
 		offset += b.size
 	}
+
 	if offset != b.pos {
 		b.pos = offset
 		b.end = offset
@@ -75,11 +79,13 @@ func (b *body) openLocked() error {
 	if b.pos < b.end {
 		return nil
 	}
+
 	length := b.size - b.pos
 	if len(b.spans) > 0 && b.spans[0].start == b.pos {
 		length = b.spans[0].length
 		b.spans = b.spans[1:]
 	}
+
 	b.section, b.err = b.file.Section(b.pos, length)
 	if b.err == nil {
 		b.end = b.pos + length
@@ -91,7 +97,8 @@ func (b *body) openLocked() error {
 func (b *body) begin(status int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if status == http.StatusOK {
+
+	if status == http.StatusOK { // ServeContent has ignored the ranges.
 		b.spans = nil
 	} else if len(b.spans) > 1 { // ServeContent has not yet sought the first of several ranges.
 		b.pos = b.spans[0].start
@@ -103,12 +110,14 @@ func (b *body) begin(status int) error {
 func (b *body) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.pos >= b.size {
 		return 0, io.EOF
 	}
 	if err := b.openLocked(); err != nil {
 		return 0, err
 	}
+
 	var n int
 	n, b.err = io.ReadFull(b.section, p[:min(int64(len(p)), b.end-b.pos)])
 	b.pos += int64(n)
@@ -119,15 +128,18 @@ func (b *body) Read(p []byte) (int, error) {
 func (b *body) sendSection(w io.Writer, n int64) (written int64, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if n == 0 || n != b.end-b.pos {
 		return 0, false
 	}
-	to := &client{w: w}
+
+	to := &clientWriter{w: w}
 	written, err := io.Copy(to, b.section)
 	b.pos += written
 	if err == nil && written < n {
 		err = io.ErrUnexpectedEOF
 	}
+
 	if !to.failed {
 		b.err = err
 	}
@@ -142,20 +154,20 @@ func (b *body) stop() error {
 	return b.err
 }
 
-// client is a writer that notes its own failure, which is no failure of the storage.
-type client struct {
+// clientWriter is a writer that notes its own failure, which is no failure of the storage.
+type clientWriter struct {
 	w      io.Writer
 	failed bool
 }
 
-func (c *client) Write(b []byte) (int, error) {
+func (c *clientWriter) Write(b []byte) (int, error) {
 	n, err := c.w.Write(b)
 	c.failed = err != nil
 	return n, err
 }
 
 // ReadFrom passes a local file on, for sendfile.
-func (c *client) ReadFrom(r io.Reader) (int64, error) {
+func (c *clientWriter) ReadFrom(r io.Reader) (int64, error) {
 	n, err := io.Copy(c.w, r)
 	c.failed = err != nil && !errors.Is(err, syscall.EIO)
 	return n, err

@@ -21,22 +21,27 @@ func describe(h http.Header, r *http.Request, f *filestore.File, opts *Options) 
 	if kind != "" || !opts.Inline {
 		return
 	}
+
 	if isUnmodified(h, r, o) { // The client keeps the headers that depend on the type.
 		h.Del("Content-Disposition")
 		h.Del("Content-Security-Policy")
 		return
 	}
+
+	// The type has to be inferred from the first bytes.
 	head := make([]byte, media.SniffLen)
 	n, _ := f.ReadAt(head, 0) // Reading the body reports a failure of the storage.
 	setHeaders(h, o, media.Sniff(head[:n]), opts)
 }
 
+// setHeaders sets the headers for an object that has the given type, which may be "".
 func setHeaders(h http.Header, o filestore.Object, contentType string, opts *Options) {
 	p := media.Present(contentType, opts.Inline)
 	policy := "default-src 'none'; sandbox"
 	if p.NeedsViewer {
 		policy = "script-src 'none'"
 	}
+
 	name := cmp.Or(opts.Filename, o.Filename(), path.Base(o.Key))
 	h.Set("Content-Type", p.ContentType)
 	h.Set("Content-Disposition", filestore.Disposition(name, p.Inline))
@@ -44,6 +49,7 @@ func setHeaders(h http.Header, o filestore.Object, contentType string, opts *Opt
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", cmp.Or(opts.CacheControl, o.CacheControl, "private, no-cache"))
 	h.Set("Etag", cmp.Or(h.Get("Etag"), etag(o)))
+
 	if o.ContentLanguage != "" {
 		h.Set("Content-Language", o.ContentLanguage)
 	}
@@ -52,7 +58,8 @@ func setHeaders(h http.Header, o filestore.Object, contentType string, opts *Opt
 	}
 }
 
-// etag prefers the checksum, which survives a restore or a migration.
+// etag returns the ETag of an object. It prefers the checksum, which survives a restore or a
+// migration.
 func etag(o filestore.Object) string {
 	if o.SHA256 != nil {
 		return fmt.Sprintf(`"%x"`, o.SHA256)
@@ -67,6 +74,7 @@ func isUnmodified(h http.Header, r *http.Request, o filestore.Object) bool {
 	return trial.status == http.StatusNotModified
 }
 
+// statusRecorder is a ResponseWriter that keeps only the status.
 type statusRecorder struct {
 	header http.Header
 	status int

@@ -55,6 +55,7 @@ func Serve(w http.ResponseWriter, r *http.Request, store *filestore.Store, key s
 		fail(w, http.StatusMethodNotAllowed, "use GET or HEAD")
 		return
 	}
+
 	var err error
 	lazy := r.Method == http.MethodHead || r.Header.Get("Range") != "" || isConditional(r)
 	for range serveAttempts {
@@ -63,6 +64,7 @@ func Serve(w http.ResponseWriter, r *http.Request, store *filestore.Store, key s
 		}
 		lazy = false // The object is being replaced, and only an open download keeps a version.
 	}
+
 	switch {
 	case errors.Is(err, filestore.ErrInvalidKey):
 		fail(w, http.StatusNotFound, "there is no such file: the name is not a valid key, "+
@@ -80,6 +82,7 @@ func serveKey(w http.ResponseWriter, r *http.Request, store *filestore.Store, ke
 	if lazy {
 		open = store.OpenLazy
 	}
+
 	f, err := open(r.Context(), key)
 	if err != nil {
 		return err
@@ -112,15 +115,19 @@ func ServeFile(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *
 func serve(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Options) error {
 	o := f.Object()
 	before := w.Header().Clone()
+
+	// A request whose ranges are not served gets the whole object.
 	ranges := strings.Count(r.Header.Get("Range"), ",") + 1
 	if ranges > maxRanges || (ranges > 1 && o.ContentEncoding != "") {
 		r = r.Clone(r.Context())
 		r.Header.Del("Range")
 	}
+
 	describe(w.Header(), r, f, opts)
 	content := &body{file: f, size: o.Size, spans: parseSpans(r.Header.Get("Range"), o.Size)}
 	res := &response{ResponseWriter: w, body: content, encoding: o.ContentEncoding, head: r.Method == http.MethodHead}
 	http.ServeContent(res, r, "", o.Modified, content)
+
 	if err := content.stop(); res.withheld {
 		clear(w.Header())
 		maps.Copy(w.Header(), before)
@@ -140,17 +147,20 @@ func breakIfUnsized(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// fail responds with an error that no cache may keep.
 func fail(w http.ResponseWriter, status int, message string) {
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, message, status)
 }
 
+// unavailable logs a failure of the storage and responds with status 503.
 func unavailable(w http.ResponseWriter, r *http.Request, log *slog.Logger, err error) {
 	logFailure(r, log, err)
 	w.Header().Set("Retry-After", "1")
 	fail(w, http.StatusServiceUnavailable, "the file storage is unavailable: try again later")
 }
 
+// logFailure logs err unless the request has been canceled.
 func logFailure(r *http.Request, log *slog.Logger, err error) {
 	if r.Context().Err() == nil {
 		cmp.Or(log, slog.Default()).ErrorContext(r.Context(), "file request failed",

@@ -53,11 +53,13 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 	bad := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("filehttp: SignerConfig."+format, args...))
 	}
+
 	base, err := url.Parse(cfg.BaseURL)
 	if err != nil || strings.ContainsAny(cfg.BaseURL, "?#") ||
 		(base.Host == "" && !strings.HasPrefix(cfg.BaseURL, "/")) {
 		bad(`BaseURL is %q: give a URL or path without a query, such as "/links/"`, cfg.BaseURL)
 	}
+
 	if len(cfg.Keys) == 0 {
 		bad("Keys is empty: give a secret of %d random bytes", minKeySize)
 	}
@@ -69,6 +71,7 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 	if cfg.MaxUpload < 0 {
 		bad("MaxUpload is %d: give a number of bytes, or 0 for 5 GiB", cfg.MaxUpload)
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
@@ -85,6 +88,7 @@ func (s *Signer) SignedURL(_ context.Context, key string, opts *filestore.SignOp
 		return "", fmt.Errorf("filehttp: SignOptions has Method %q, TTL %s and Size %d: "+
 			"use GET or PUT and no negative value", method, opts.TTL, opts.Size)
 	}
+
 	expires := time.Now().Add(cmp.Or(opts.TTL, defaultTTL))
 	query := url.Values{"expires": {strconv.FormatInt(expires.UnixMilli(), 10)}}
 	if opts.Filename != "" && (method == http.MethodGet || opts.Filename != path.Base(key)) {
@@ -100,12 +104,15 @@ func (s *Signer) SignedURL(_ context.Context, key string, opts *filestore.SignOp
 		query.Set("size", strconv.FormatInt(opts.Size, 10))
 	}
 	query.Set("signature", s.sign(s.cfg.Keys[0], method, key, query))
+
 	link := s.base
 	link.Path += key
 	link.RawQuery = query.Encode()
 	return link.String(), nil
 }
 
+// sign returns the signature of a link. It covers the base URL too. Each value is written in hex on
+// a line of its own, so no two links have the same input.
 func (s *Signer) sign(secret []byte, method, key string, query url.Values) string {
 	mac := hmac.New(sha256.New, secret)
 	fmt.Fprintf(mac, "nines file link\n%x\n%x\n%x\n", s.base.String(), method, key)
@@ -121,6 +128,7 @@ func (s *Signer) verify(r *http.Request, query url.Values) (key string, ok bool)
 	if method == http.MethodHead {
 		method = http.MethodGet
 	}
+
 	// A proxy or router may have stripped any leading segments of the base path.
 	for prefix, more := s.base.Path[1:], true; more; _, prefix, more = strings.Cut(prefix, "/") {
 		key, ok := strings.CutPrefix(strings.TrimPrefix(r.URL.Path, "/"), prefix)
@@ -141,6 +149,7 @@ func (s *Signer) Handler(store *filestore.Store) http.Handler {
 		key, ok := s.verify(r, query)
 		expires, _ := strconv.ParseInt(query.Get("expires"), 10, 64)
 		w.Header().Set("Referrer-Policy", "no-referrer")
+
 		switch {
 		case !ok:
 			fail(w, http.StatusForbidden, "the link is not valid for this request")

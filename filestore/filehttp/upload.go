@@ -13,12 +13,14 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
+// storableType matches the content types that filestore.PutOptions can hold.
 var storableType = regexp.MustCompile(`^[ -~]{0,255}$`)
 
 // upload stores the body of a request whose signature has been verified.
 func (s *Signer) upload(w http.ResponseWriter, r *http.Request, store *filestore.Store, key string, query url.Values) {
 	size, _ := strconv.ParseInt(query.Get("size"), 10, 64)
 	limit := cmp.Or(size, s.cfg.MaxUpload, defaultMaxUpload)
+
 	contentType := r.Header.Get("Content-Type")
 	if want := query.Get("type"); want != "" && contentType != want {
 		fail(w, http.StatusForbidden, "the link requires Content-Type: "+want)
@@ -28,6 +30,8 @@ func (s *Signer) upload(w http.ResponseWriter, r *http.Request, store *filestore
 		fail(w, http.StatusBadRequest, "Content-Type must be at most 255 bytes of printable ASCII")
 		return
 	}
+
+	// A body whose declared length exceeds the limit is refused without being read.
 	var o filestore.Object
 	var err error = &http.MaxBytesError{Limit: limit}
 	if r.ContentLength <= limit {
@@ -37,6 +41,7 @@ func (s *Signer) upload(w http.ResponseWriter, r *http.Request, store *filestore
 			Filename:    query.Get("name"),
 		})
 	}
+
 	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
 	case err == nil:
 		w.Header().Set("Etag", etag(o))

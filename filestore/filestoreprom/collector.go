@@ -75,6 +75,7 @@ func storeMetrics(t *prom.Table, s filestore.Stats) {
 	operations(float64(s.Lists), "list")
 	operations(float64(s.Appends), "append")
 	operations(float64(s.Copies), "copy")
+
 	capability := t.Gauges("capability", "1 for what the storage can do beside the rest, 0 for what it cannot.", "capability")
 	capability(prom.Bool(s.Capabilities.IfAbsent), "if_absent")
 	capability(prom.Bool(s.Capabilities.IfMatch), "if_match")
@@ -82,11 +83,14 @@ func storeMetrics(t *prom.Table, s filestore.Stats) {
 	capability(prom.Bool(s.Capabilities.Copy), "copy")
 	capability(prom.Bool(s.Capabilities.Append), "append")
 	capability(prom.Bool(s.Capabilities.FlatKeys), "flat_keys")
+
 	t.Counter("failures_total", "Calls that failed; an object that is absent, or present already, is no failure. Any steady rate is worth a look.", float64(s.Failures))
 	t.Counter("written_bytes_total", "Bytes of contents stored.", float64(s.BytesIn))
 	t.Counter("read_bytes_total", "Bytes of contents read.", float64(s.BytesOut))
 	t.Counter("put_duration_seconds_total", "Time spent in puts, waiting for their sources included.", s.PutTime.Seconds())
 	t.Counter("get_duration_seconds_total", "Time spent in gets up to the first byte.", s.GetTime.Seconds())
+
+	// Only sqlstore measures its size.
 	if t.Describing() || s.StoredBytes+s.UnusedBytes > 0 {
 		t.Gauge("stored_bytes", "Size of the files in the database. Every node reports the whole store.", float64(s.StoredBytes))
 		t.Gauge("unused_bytes", "Size of the old versions and unfinished uploads in the database.", float64(s.UnusedBytes))

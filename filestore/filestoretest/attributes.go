@@ -20,10 +20,12 @@ func headers(t *testing.T, s *filestore.Store) {
 		require.ErrorIs(t, err, errors.ErrUnsupported)
 		return
 	}
+
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
 	_, err := z.Write(bytes.Repeat([]byte("text"), 1000))
 	require.NoError(t, errors.Join(err, z.Close()))
+
 	for _, opts := range []filestore.PutOptions{
 		{
 			ContentType:     "text/plain",
@@ -44,12 +46,14 @@ func headers(t *testing.T, s *filestore.Store) {
 		if opts.Filename != "" {
 			want.ContentDisposition = filestore.Disposition(opts.Filename, false)
 		}
+
 		check := func(o filestore.Object, err error) {
 			t.Helper()
 			require.NoError(t, err)
 			require.Equal(t, &want, o.Attributes())
 			require.Equal(t, opts.Filename, o.Filename())
 		}
+
 		check(s.WriteFile(ctx, "k", packed.Bytes(), &opts))
 		check(s.Stat(ctx, "k"))
 		require.Equal(t, packed.String(), get(t, s, "k"))

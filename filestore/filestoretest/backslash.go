@@ -14,6 +14,7 @@ func backslashes(t *testing.T, s *filestore.Store) {
 	put(t, s, "b/k", "of b")
 	a, err := s.Sub("a")
 	require.NoError(t, err)
+
 	for _, key := range []string{`..\b\k`, `..\b/k`, `x\..\..\b\k`, `\..\b\k`, `\`, `.nines\k`} {
 		_, err := a.ReadFile(ctx, key)
 		require.Error(t, err, key)
@@ -27,6 +28,7 @@ func backslashes(t *testing.T, s *filestore.Store) {
 			require.NoError(t, a.Delete(ctx, key))
 		}
 	}
+
 	for _, dir := range []string{`a\..\b`, `\b`, `b\`, `.\b`} {
 		n, _ := s.RemovePrefix(ctx, dir)
 		require.Zero(t, n, dir)
@@ -37,6 +39,7 @@ func backslashes(t *testing.T, s *filestore.Store) {
 	}
 	require.Equal(t, "of b", get(t, s, "b/k"))
 
+	// A move between two spellings, which may name one object, must not lose it.
 	put(t, a, `corp\ann/k`, "text")
 	require.NoError(t, a.Move(ctx, `corp\ann/k`, `corp\ann\k`))
 	require.NoError(t, a.Move(ctx, `corp\ann\k`, `corp\ann/k`))

@@ -19,6 +19,7 @@ func listBounds(t *testing.T, s *filestore.Store) {
 	for _, key := range all {
 		put(t, s, key, "x")
 	}
+
 	check := func(prefix, after string) {
 		for _, delimiter := range []string{"", "/"} {
 			var want, got []string
@@ -31,6 +32,7 @@ func listBounds(t *testing.T, s *filestore.Store) {
 					want = append(want, prefix+rest)
 				}
 			}
+
 			for o, err := range s.ListAfter(t.Context(), prefix, delimiter, after) {
 				require.NoError(t, err, "prefix %q, after %q", prefix, after)
 				got = append(got, o.Key)
@@ -39,6 +41,7 @@ func listBounds(t *testing.T, s *filestore.Store) {
 				"prefix %q, delimiter %q, after %q", prefix, delimiter, after)
 		}
 	}
+
 	for _, prefix := range []string{" ", ".", "..", ".nines", "ab/.", "\xc3"} {
 		check(prefix, "")
 	}
@@ -49,6 +52,7 @@ func listBounds(t *testing.T, s *filestore.Store) {
 	}
 }
 
+// extremeRanges checks ranges whose offset or end is near the limit of an int64.
 func extremeRanges(t *testing.T, s *filestore.Store) {
 	for _, text := range []string{"", "text"} {
 		put(t, s, "k", text)
@@ -65,6 +69,7 @@ func extremeRanges(t *testing.T, s *filestore.Store) {
 	}
 }
 
+// appendAtZero checks that CheckAt accepts an empty object and no other.
 func appendAtZero(t *testing.T, s *filestore.Store) {
 	put(t, s, "k", "")
 	for _, want := range []error{nil, filestore.ErrPrecondition} {

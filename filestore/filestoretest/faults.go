@@ -64,6 +64,7 @@ func (f *Faults) Heal() {
 	f.cutErr = nil
 }
 
+// check runs the function that Before has set, without the lock, because it may block.
 func (f *Faults) check(ctx context.Context, op, key string) error {
 	f.mu.Lock()
 	fn := f.before
@@ -74,6 +75,8 @@ func (f *Faults) check(ctx context.Context, op, key string) error {
 	return fn(ctx, op, key)
 }
 
+// faulty is the driver of NewFaults. It has no Rename or DeleteBatch, so the Store makes single
+// calls.
 type faulty struct {
 	filestore.Driver
 	f *Faults
@@ -94,6 +97,7 @@ func (d *faulty) Get(ctx context.Context, key string, opts *filestore.GetOptions
 	if err != nil {
 		return nil, o, err
 	}
+
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
 	if d.f.cut >= 0 {
@@ -102,6 +106,7 @@ func (d *faulty) Get(ctx context.Context, key string, opts *filestore.GetOptions
 	return r, o, nil
 }
 
+// cutReader returns err after left more bytes.
 type cutReader struct {
 	io.ReadCloser
 	left int64
@@ -115,6 +120,7 @@ func (r *cutReader) Read(b []byte) (int, error) {
 	if r.left == 0 {
 		return 0, r.err
 	}
+
 	n, err := r.ReadCloser.Read(b[:min(int64(len(b)), r.left)])
 	r.left -= int64(n)
 	return n, err

@@ -20,6 +20,7 @@ func multipart(t *testing.T, whole *filestore.Store) {
 	s, err := filestore.Observe(whole, func(filestore.Operation) {}).Sub("view")
 	require.NoError(t, err)
 	require.Equal(t, limits, s.PartLimits())
+
 	var parts []filestore.Object
 	var content []byte
 	for i, size := range []int64{max(limits.MinPart, 2), max(limits.MinPart, 2), 1} {
@@ -29,6 +30,7 @@ func multipart(t *testing.T, whole *filestore.Store) {
 		parts, content = append(parts, o), append(content, b...)
 	}
 	old := put(t, s, "file", "old")
+
 	if limits.MaxParts == 0 {
 		_, err := s.JoinParts(ctx, "file", parts, nil, nil)
 		require.ErrorIs(t, err, errors.ErrUnsupported)
@@ -37,6 +39,7 @@ func multipart(t *testing.T, whole *filestore.Store) {
 		require.Equal(t, "old", get(t, s, "file"))
 		joins(t, s, parts, content, old)
 	}
+
 	require.ErrorIs(t, s.RemoveParts(ctx, "parts"), filestore.ErrInvalidKey)
 	require.NoError(t, s.RemoveParts(ctx, "parts/"))
 	var left []string
@@ -47,12 +50,14 @@ func multipart(t *testing.T, whole *filestore.Store) {
 	require.Equal(t, []string{"view/file"}, left)
 }
 
+// failedJoins checks the errors of joins that must store nothing.
 func failedJoins(t *testing.T, s *filestore.Store, parts []filestore.Object) {
 	ctx, last := t.Context(), parts[2:]
 	join := func(opts *filestore.PutOptions, parts ...filestore.Object) error {
 		_, err := s.JoinParts(ctx, "file", parts, opts, nil)
 		return err
 	}
+
 	require.ErrorIs(t, join(nil), errors.ErrUnsupported)
 	require.ErrorIs(t, join(nil, parts[2], parts[0]), errors.ErrUnsupported)
 	require.ErrorIs(t, join(&filestore.PutOptions{Size: 1}, parts...), filestore.ErrCorrupt)
@@ -70,11 +75,13 @@ func failedJoins(t *testing.T, s *filestore.Store, parts []filestore.Object) {
 	if err := join(&filestore.PutOptions{IfMatch: changed.Version}, last...); !errors.Is(err, errors.ErrUnsupported) {
 		require.ErrorIs(t, err, filestore.ErrPrecondition)
 	}
+
 	refusal := errors.New("refused")
 	_, err := s.JoinParts(ctx, "file", last, nil, func() error { return refusal })
 	require.ErrorIs(t, err, refusal)
 }
 
+// joins checks the content and attributes of a joined object, and when beforeCommit is called.
 func joins(t *testing.T, s *filestore.Store, parts []filestore.Object, content []byte, old filestore.Object) {
 	ctx, sum := t.Context(), sha256.Sum256(content)
 	calls := 0
@@ -87,6 +94,7 @@ func joins(t *testing.T, s *filestore.Store, parts []filestore.Object, content [
 		require.Equal(t, "old", get(t, s, "file"))
 		return nil
 	})
+
 	require.NoError(t, err)
 	require.Equal(t, 1, calls)
 	require.True(t, string(content) == get(t, s, "file"), "the content differs")

@@ -34,11 +34,13 @@ func cancellation(t *testing.T, s *filestore.Store) {
 			_, err := s.Put(ctx, "k", source, nil)
 			done <- err
 		})
+
 		// When this write returns, the Put has started.
 		_, err := feed.Write(bytes.Repeat([]byte("x"), 300<<10))
 		require.NoError(t, err)
 		// Give the Put time to block in its next Read, which is the harder case.
 		<-time.After(20 * time.Millisecond)
+
 		began := time.Now()
 		cancel()
 		err = <-done
@@ -57,6 +59,7 @@ func cancellation(t *testing.T, s *filestore.Store) {
 	cancel()
 	_, err = io.ReadAll(r)
 	require.ErrorIs(t, err, context.Canceled)
+
 	_, err = s.Stat(ctx, "k")
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorIs(t, s.Delete(ctx, "k"), context.Canceled)
@@ -74,6 +77,7 @@ func sources(t *testing.T, s *filestore.Store) {
 	for i := range content {
 		content[i] = byte(rand.Uint32())
 	}
+
 	for name, r := range map[string]io.Reader{
 		"known kind":    bytes.NewReader(content),
 		"unknown kind":  struct{ io.Reader }{bytes.NewReader(content)},
@@ -94,6 +98,7 @@ func sources(t *testing.T, s *filestore.Store) {
 			require.True(t, bytes.Equal(content, []byte(get(t, s, "k"))), name)
 		}
 	}
+
 	// A request body returns this error when its client disconnects. It is not the end of the
 	// content.
 	for _, n := range []int64{0, 10, 300 << 10} {
@@ -102,6 +107,7 @@ func sources(t *testing.T, s *filestore.Store) {
 			require.ErrorIs(t, err, fault)
 		}
 	}
+
 	for _, ctx := range []context.Context{t.Context(), context.Background()} {
 		_, err := s.Put(ctx, "k", emptyReader{}, nil)
 		require.ErrorIs(t, err, io.ErrNoProgress)
@@ -114,10 +120,13 @@ type emptyReader struct{}
 
 func (emptyReader) Read([]byte) (int, error) { return 0, nil }
 
+// failing is a reader that returns only its error.
 type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
+// pieces returns at most max bytes from each Read. With empty, every other Read returns nothing.
+// With early, the last bytes come together with io.EOF.
 type pieces struct {
 	r            *bytes.Reader
 	max          int
@@ -137,6 +146,8 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// metadataNames checks that valid metadata is kept exactly, and that invalid attributes are
+// refused.
 func metadataNames(t *testing.T, s *filestore.Store) {
 	m := map[string]string{"plain": "a b", "long-name-1": "a=b?c", "umlaut": "ä ö 日本", "empty": ""}
 	_, err := s.WriteFile(t.Context(), "k", []byte("x"), &filestore.PutOptions{Metadata: m, ContentType: "application/octet-stream"})
@@ -145,6 +156,7 @@ func metadataNames(t *testing.T, s *filestore.Store) {
 	require.NoError(t, err)
 	require.Equal(t, m, o.Metadata)
 	require.Equal(t, "application/octet-stream", o.ContentType)
+
 	for _, bad := range []map[string]string{{"Upper": "x"}, {"": "x"}, {"a b": "x"}, {"x": "a\nb"}, {"x": " a"}, {"x": "\xff"}, {"x": "=?utf-8?b?eA==?="}, {"x": strings.Repeat("y", 2000)}, {"nines-sha256": "x"}} {
 		_, err := s.WriteFile(t.Context(), "k", []byte("y"), &filestore.PutOptions{Metadata: bad})
 		require.Error(t, err, bad)
@@ -154,11 +166,13 @@ func metadataNames(t *testing.T, s *filestore.Store) {
 	require.Equal(t, "x", get(t, s, "k"))
 }
 
+// copyAndMove checks that Copy keeps the content and attributes, and the errors of Copy and Move.
 func copyAndMove(t *testing.T, s *filestore.Store) {
 	ctx := t.Context()
 	m := map[string]string{"by": "me"}
 	from, err := s.WriteFile(ctx, "a/from", []byte("text"), &filestore.PutOptions{ContentType: "text/plain", Metadata: m})
 	require.NoError(t, err)
+
 	for range 2 { // The second copy replaces the first.
 		to, err := s.Copy(ctx, "a/from", "b/to +ä%2f")
 		require.NoError(t, err)
@@ -170,6 +184,7 @@ func copyAndMove(t *testing.T, s *filestore.Store) {
 		require.Equal(t, from.SHA256, stat.SHA256)
 		require.Equal(t, "text", get(t, s, "b/to +ä%2f"))
 	}
+
 	same, err := s.Copy(ctx, "a/from", "a/from")
 	require.NoError(t, err)
 	require.EqualValues(t, 4, same.Size)
@@ -181,13 +196,16 @@ func copyAndMove(t *testing.T, s *filestore.Store) {
 	require.Equal(t, []string{"a/from", "b/to +ä%2f"}, listed(t, s, "", ""))
 }
 
+// appending checks Append, its conditions, and that a failed one changes nothing.
 func appending(t *testing.T, s *filestore.Store) {
 	ctx := t.Context()
 	_, err := s.Append(ctx, "k", strings.NewReader("x"), nil)
 	require.ErrorIs(t, err, fs.ErrNotExist)
+
 	m := map[string]string{"by": "me"}
 	_, err = s.WriteFile(ctx, "k", []byte("one"), &filestore.PutOptions{ContentType: "text/plain", Metadata: m})
 	require.NoError(t, err)
+
 	o, err := s.Append(ctx, "k", strings.NewReader(" two"), &filestore.AppendOptions{At: 3, Size: 4})
 	require.NoError(t, err)
 	require.EqualValues(t, 7, o.Size)
@@ -198,6 +216,7 @@ func appending(t *testing.T, s *filestore.Store) {
 	require.NoError(t, err)
 	require.Equal(t, "text/plain", o.ContentType)
 	require.Equal(t, m, o.Metadata)
+
 	// The same piece arrives again.
 	_, err = s.Append(ctx, "k", strings.NewReader(" two"), &filestore.AppendOptions{At: 3})
 	require.ErrorIs(t, err, filestore.ErrPrecondition)
@@ -207,6 +226,7 @@ func appending(t *testing.T, s *filestore.Store) {
 	require.ErrorIs(t, err, io.ErrUnexpectedEOF)
 	require.Equal(t, "one two three", get(t, s, "k"))
 	require.Equal(t, []string{"k"}, listed(t, s, "", ""))
+
 	if !s.Capabilities().IfMatch {
 		return
 	}
@@ -228,12 +248,14 @@ func appending(t *testing.T, s *filestore.Store) {
 	require.Equal(t, "one two three"+strings.Repeat(".", 20), get(t, s, "k"))
 }
 
+// zipping checks that an archive has exactly the objects below its folder.
 func zipping(t *testing.T, s *filestore.Store) {
 	want := map[string]string{"1.txt": "one", "b/2.bin": strings.Repeat("two", 1000)}
 	for name, text := range want {
 		put(t, s, "a/"+name, text)
 	}
 	put(t, s, "ab", "not this")
+
 	for _, opts := range []*filestore.ZipOptions{nil, {NoCompression: true}} {
 		var b bytes.Buffer
 		require.NoError(t, s.Zip(t.Context(), &b, "a/", opts))
@@ -249,6 +271,7 @@ func zipping(t *testing.T, s *filestore.Store) {
 		}
 		require.Equal(t, want, got)
 	}
+
 	var b bytes.Buffer
 	require.NoError(t, s.Zip(t.Context(), &b, "", nil))
 	z, err := zip.NewReader(bytes.NewReader(b.Bytes()), int64(b.Len()))
@@ -257,10 +280,12 @@ func zipping(t *testing.T, s *filestore.Store) {
 	require.ErrorIs(t, s.Zip(t.Context(), io.Discard, "..", nil), filestore.ErrInvalidKey)
 }
 
+// seeking checks Seek and ReadAt of a File, and a range that net/http serves from one.
 func seeking(t *testing.T, s *filestore.Store) {
 	put(t, s, "k.txt", "0123456789")
 	f, err := s.Open(t.Context(), "k.txt")
 	require.NoError(t, err)
+
 	for _, c := range []struct {
 		offset int64
 		whence int
@@ -274,6 +299,7 @@ func seeking(t *testing.T, s *filestore.Store) {
 	}
 	_, err = f.Seek(-1, io.SeekStart)
 	require.Error(t, err)
+
 	part := make([]byte, 4)
 	n, err := f.ReadAt(part, 8)
 	require.ErrorIs(t, err, io.EOF)
@@ -283,12 +309,14 @@ func seeking(t *testing.T, s *filestore.Store) {
 	require.Equal(t, "2345", string(part))
 	_, err = f.ReadAt(part, 10)
 	require.ErrorIs(t, err, io.EOF)
+
 	put(t, s, "k.txt", "replaced!!")
 	if _, err = f.ReadAt(part, 3); err == nil {
 		require.Equal(t, "3456", string(part), "never a mixture of two versions")
 	} else {
 		require.ErrorIs(t, err, filestore.ErrPrecondition)
 	}
+
 	require.NoError(t, f.Close())
 	_, err = f.Read(part)
 	require.ErrorIs(t, err, fs.ErrClosed)
@@ -298,25 +326,28 @@ func seeking(t *testing.T, s *filestore.Store) {
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+"/k.txt", nil)
 	require.NoError(t, err)
 	req.Header.Set("Range", "bytes=2-4")
-	answer, err := server.Client().Do(req)
+	resp, err := server.Client().Do(req)
 	require.NoError(t, err)
-	defer answer.Body.Close()
-	b, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
-	require.Equal(t, http.StatusPartialContent, answer.StatusCode)
+	require.Equal(t, http.StatusPartialContent, resp.StatusCode)
 	require.Equal(t, "pla", string(b))
 }
 
+// views checks the stores that Sub and Observe return.
 func views(t *testing.T, s *filestore.Store) {
 	ctx := t.Context()
 	put(t, s, "exports2/x", "other")
 	sub, err := s.Sub("exports")
 	require.NoError(t, err)
+
 	put(t, sub, "a/b", "text")
 	require.Equal(t, "text", get(t, s, "exports/a/b"))
 	require.Equal(t, []string{"a/b"}, listed(t, sub, "", ""))
 	require.Equal(t, []string{"a/"}, listed(t, sub, "", "/"))
 	require.NoError(t, sub.Check(ctx))
+
 	o, err := sub.Copy(ctx, "a/b", "c")
 	require.NoError(t, err)
 	require.Equal(t, "c", o.Key)
@@ -324,6 +355,7 @@ func views(t *testing.T, s *filestore.Store) {
 	require.NoError(t, err)
 	require.Equal(t, "c", o.Key)
 	require.Equal(t, "text!", get(t, sub, "c"))
+
 	_, err = sub.WriteFile(ctx, "../x", nil, nil)
 	require.ErrorIs(t, err, filestore.ErrInvalidKey)
 	_, err = sub.WriteFile(ctx, strings.TrimSuffix(strings.Repeat(strings.Repeat("y", 100)+"/", 9), "/"), nil, nil)
@@ -332,6 +364,7 @@ func views(t *testing.T, s *filestore.Store) {
 	require.ErrorIs(t, err, filestore.ErrInvalidKey, "too long with what stands before it")
 	_, err = s.Sub("../x")
 	require.ErrorIs(t, err, filestore.ErrInvalidKey)
+
 	_, err = sub.RemovePrefix(ctx, strings.Repeat("y", 100))
 	require.NoError(t, err)
 	require.NoError(t, sub.Close())
@@ -344,12 +377,14 @@ func views(t *testing.T, s *filestore.Store) {
 		defer mu.Unlock()
 		seen[op.Name] = op
 	})
+
 	put(t, watched, "w", "four")
 	get(t, watched, "w")
 	_, err = watched.Stat(ctx, "none")
 	require.ErrorIs(t, err, fs.ErrNotExist)
 	listed(t, watched, "w", "")
 	require.NoError(t, watched.Delete(ctx, "w"))
+
 	require.EqualValues(t, 4, seen["put"].Bytes)
 	require.EqualValues(t, 4, seen["get"].Bytes)
 	require.Equal(t, "w", seen["get"].Key)
@@ -358,6 +393,7 @@ func views(t *testing.T, s *filestore.Store) {
 	require.Contains(t, seen, "delete")
 }
 
+// signing checks links for downloads and uploads, if the store has them.
 func signing(t *testing.T, s *filestore.Store) {
 	ctx := t.Context()
 	put(t, s, "a/k ä.txt", "text")
@@ -367,37 +403,41 @@ func signing(t *testing.T, s *filestore.Store) {
 		return
 	}
 	require.NoError(t, err)
+
 	header := http.Header{}
 	fetch := func(method, url, body string) (*http.Response, string) {
 		req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 		require.NoError(t, err)
 		req.Header = header
 		req.Close = true // A later PUT would fail on an idle connection that the server closes.
-		answer, err := http.DefaultClient.Do(req)
+		resp, err := http.DefaultClient.Do(req)
 		require.NoError(t, err)
-		defer answer.Body.Close()
-		b, err := io.ReadAll(answer.Body)
+		defer resp.Body.Close()
+		b, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
-		return answer, string(b)
+		return resp, string(b)
 	}
-	answer, text := fetch(http.MethodGet, url, "")
-	require.Equal(t, http.StatusOK, answer.StatusCode, text)
+
+	resp, text := fetch(http.MethodGet, url, "")
+	require.Equal(t, http.StatusOK, resp.StatusCode, text)
 	require.Equal(t, "text", text)
-	answer, _ = fetch(http.MethodGet, strings.Replace(url, "k%20", "l%20", 1), "")
-	require.Equal(t, http.StatusForbidden, answer.StatusCode, "the link is for one object")
+	resp, _ = fetch(http.MethodGet, strings.Replace(url, "k%20", "l%20", 1), "")
+	require.Equal(t, http.StatusForbidden, resp.StatusCode, "the link is for one object")
+
 	upload, err := s.SignedURL(ctx, "a/up", &filestore.SignOptions{Method: "PUT"})
 	require.NoError(t, err)
-	answer, text = fetch(http.MethodPut, upload, "uploaded")
+	resp, text = fetch(http.MethodPut, upload, "uploaded")
 	want := http.StatusOK
 	// An upload to Azure must name the type of its blob, which no link can do for the client.
-	if query := answer.Request.URL.Query(); query.Get("sr") == "b" && query.Has("sig") {
-		require.Equal(t, http.StatusBadRequest, answer.StatusCode, text)
+	if query := resp.Request.URL.Query(); query.Get("sr") == "b" && query.Has("sig") {
+		require.Equal(t, http.StatusBadRequest, resp.StatusCode, text)
 		header.Set("X-Ms-Blob-Type", "BlockBlob")
-		answer, text = fetch(http.MethodPut, upload, "uploaded")
+		resp, text = fetch(http.MethodPut, upload, "uploaded")
 		want = http.StatusCreated
 	}
-	require.Equal(t, want, answer.StatusCode, text)
+	require.Equal(t, want, resp.StatusCode, text)
 	require.Equal(t, "uploaded", get(t, s, "a/up"))
+
 	for _, bad := range []*filestore.SignOptions{{TTL: time.Millisecond}, {TTL: 1000 * time.Hour}, {Method: "DELETE"}} {
 		_, err := s.SignedURL(ctx, "k", bad)
 		require.Error(t, err, fmt.Sprint(bad))

@@ -51,6 +51,7 @@ func Race(t *testing.T, s *filestore.Store, processes, keys int, start func(id s
 		in  io.WriteCloser
 		out *bufio.Scanner
 	}
+
 	began := time.Now()
 	var all []process
 	for i := range processes {
@@ -62,11 +63,13 @@ func Race(t *testing.T, s *filestore.Store, processes, keys int, start func(id s
 		require.NoError(t, err)
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Process.Kill() })
+
 		p := process{cmd, in, bufio.NewScanner(out)}
 		require.True(t, p.out.Scan())
 		require.Equal(t, "ready", p.out.Text())
 		all = append(all, p)
 	}
+
 	won := make([]int, processes)
 	started := time.Now()
 	for key := range keys {
@@ -74,6 +77,7 @@ func Race(t *testing.T, s *filestore.Store, processes, keys int, start func(id s
 			_, err := fmt.Fprintln(p.in, key)
 			require.NoError(t, err)
 		}
+
 		winners := 0
 		for i, p := range all {
 			require.True(t, p.out.Scan())
@@ -87,6 +91,7 @@ func Race(t *testing.T, s *filestore.Store, processes, keys int, start func(id s
 		}
 		require.Equal(t, 1, winners, "winners of key %d", key)
 	}
+
 	for _, p := range all {
 		require.NoError(t, p.in.Close())
 		require.NoError(t, p.cmd.Wait())

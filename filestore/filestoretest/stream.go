@@ -27,6 +27,7 @@ func Stream(t *testing.T, s *filestore.Store, n, limit int64) {
 	if o.SHA256 != nil {
 		require.Equal(t, h.Sum(nil), o.SHA256)
 	}
+
 	peak = watchHeap(t)
 	r, _, err := s.Get(t.Context(), "stream", nil)
 	require.NoError(t, err)
@@ -37,6 +38,7 @@ func Stream(t *testing.T, s *filestore.Store, n, limit int64) {
 	require.Equal(t, n, m)
 	require.Equal(t, h.Sum(nil), back.Sum(nil))
 	read := peak()
+
 	t.Logf("a stream of %d MiB took %.1f MiB of memory to write and %.1f MiB to read", n>>20, float64(written)/(1<<20), float64(read)/(1<<20))
 	require.Less(t, written, limit)
 	require.Less(t, read, limit)
@@ -68,6 +70,7 @@ func watchHeap(t *testing.T) func() int64 {
 	runtime.GC()
 	runtime.ReadMemStats(&m)
 	before := int64(m.HeapInuse)
+
 	var most atomic.Int64
 	done := make(chan struct{})
 	ended := make(chan struct{})
@@ -76,6 +79,7 @@ func watchHeap(t *testing.T) func() int64 {
 		runtime.ReadMemStats(&m)
 		most.Store(max(most.Load(), int64(m.HeapInuse)-before))
 	}
+
 	go func() {
 		defer close(ended)
 		tick := time.NewTicker(5 * time.Millisecond)
@@ -89,6 +93,7 @@ func watchHeap(t *testing.T) func() int64 {
 			}
 		}
 	}()
+
 	return func() int64 {
 		close(done)
 		<-ended

@@ -60,6 +60,7 @@ func Run(t *testing.T, open func(t *testing.T) *filestore.Store) {
 	} {
 		t.Run(c.name, func(t *testing.T) { c.fn(t, open(t)) })
 	}
+
 	t.Run("Close", func(t *testing.T) {
 		s := open(t)
 		require.NoError(t, s.Close())
@@ -69,12 +70,14 @@ func Run(t *testing.T, open func(t *testing.T) *filestore.Store) {
 	})
 }
 
+// put writes text under key, and fails the test on an error.
 func put(t *testing.T, s *filestore.Store, key, text string) filestore.Object {
 	o, err := s.WriteFile(t.Context(), key, []byte(text), nil)
 	require.NoError(t, err)
 	return o
 }
 
+// get returns the content of key, and fails the test on an error.
 func get(t *testing.T, s *filestore.Store, key string) string {
 	b, err := s.ReadFile(t.Context(), key)
 	require.NoError(t, err)
@@ -90,6 +93,7 @@ func putGetStatDelete(t *testing.T, s *filestore.Store) {
 	} {
 		require.ErrorIs(t, err, fs.ErrNotExist)
 	}
+
 	first := put(t, s, "a/b", "one")
 	require.Equal(t, "one", get(t, s, "a/b"))
 	second := put(t, s, "a/b", "two!")
@@ -99,6 +103,7 @@ func putGetStatDelete(t *testing.T, s *filestore.Store) {
 	require.NoError(t, err)
 	require.EqualValues(t, 4, o.Size)
 	require.Equal(t, second.Version, o.Version)
+
 	require.NoError(t, s.Delete(ctx, "a/b"))
 	require.ErrorIs(t, s.Delete(ctx, "a/b"), fs.ErrNotExist)
 	put(t, s, "a", "now a key") // Deleting a/b has removed its folder.
@@ -115,6 +120,7 @@ func attributes(t *testing.T, s *filestore.Store) {
 	require.Equal(t, map[string]string{"by": "me"}, o.Metadata)
 	require.Equal(t, sum[:], o.SHA256)
 	require.False(t, o.Modified.IsZero())
+
 	put(t, s, "k", "text") // A Put without attributes drops the old ones.
 	o, err = s.Stat(t.Context(), "k")
 	require.NoError(t, err)
@@ -136,16 +142,19 @@ func ranges(t *testing.T, s *filestore.Store) {
 		require.NoError(t, r.Close())
 		require.Equal(t, c.want, string(b))
 	}
+
 	_, _, err := s.Get(t.Context(), "k", &filestore.GetOptions{Offset: -1})
 	require.Error(t, err)
 }
 
+// keysSuite checks that unusual valid keys work, and that invalid ones are ErrInvalidKey.
 func keysSuite(t *testing.T, s *filestore.Store) {
 	for _, key := range []string{"a", "a.b", "ä/ö/ü.txt", "with space/x", "...", "a/..b", strings.Repeat("x", filestore.MaxSegment), "日本/語", "-", "%2e%2e/%2f", `back\slash`, "c:d"} {
 		put(t, s, key, key)
 		require.Equal(t, key, get(t, s, key))
 		require.NoError(t, s.Delete(t.Context(), key))
 	}
+
 	long := strings.TrimSuffix(strings.Repeat(strings.Repeat("y", 100)+"/", 11), "/")
 	for _, key := range []string{
 		"", "/", "/a", "a/", "a//b", ".", "..", "a/..", "../a", "a/./b", "a\x00b", "a\nb", "\xff", "e\u0301", long,
@@ -159,6 +168,7 @@ func keysSuite(t *testing.T, s *filestore.Store) {
 	}
 }
 
+// keyBelowObject checks that "a" and "a/b" can both exist exactly if the store has FlatKeys.
 func keyBelowObject(t *testing.T, s *filestore.Store) {
 	put(t, s, "a/b", "x")
 	if s.Capabilities().FlatKeys {
@@ -168,6 +178,7 @@ func keyBelowObject(t *testing.T, s *filestore.Store) {
 		require.Equal(t, "x", get(t, s, "a/b"))
 		return
 	}
+
 	_, err := s.WriteFile(t.Context(), "a", []byte("y"), nil)
 	require.ErrorIs(t, err, filestore.ErrInvalidKey)
 	_, err = s.WriteFile(t.Context(), "a/b/c", []byte("y"), nil)
@@ -180,6 +191,7 @@ func keyBelowObject(t *testing.T, s *filestore.Store) {
 	require.Equal(t, "x", get(t, s, "a/b"))
 }
 
+// listed returns the keys of a listing.
 func listed(t *testing.T, s *filestore.Store, prefix, delimiter string) []string {
 	keys := []string{}
 	for o, err := range s.List(t.Context(), prefix, delimiter) {
@@ -195,6 +207,7 @@ func list(t *testing.T, s *filestore.Store) {
 	for _, i := range rand.Perm(len(all)) {
 		put(t, s, all[i], all[i])
 	}
+
 	require.NoError(t, s.Check(t.Context())) // The store's own objects are not listed.
 	require.Equal(t, all, listed(t, s, "", ""))
 	require.Equal(t, []string{"a-b", "a/", "a0", "b", "ä"}, listed(t, s, "", "/"))
@@ -209,9 +222,11 @@ func list(t *testing.T, s *filestore.Store) {
 		require.NoError(t, err)
 		require.EqualValues(t, 1, o.Size)
 	}
+
 	require.NoError(t, s.Delete(t.Context(), "a/2/x"))
 	require.NoError(t, s.Delete(t.Context(), "a/2/y"))
 	require.Equal(t, []string{"a/1"}, listed(t, s, "a/", "/"), "an empty folder is nothing")
+
 	for range s.List(t.Context(), "", "") {
 		break // A caller may stop early.
 	}
@@ -223,12 +238,14 @@ func list(t *testing.T, s *filestore.Store) {
 	}
 }
 
+// ifAbsent checks that one of several concurrent writers wins, with its own attributes.
 func ifAbsent(t *testing.T, s *filestore.Store) {
 	if !s.Capabilities().IfAbsent {
 		_, err := s.WriteFile(t.Context(), "k", nil, &filestore.PutOptions{IfAbsent: true})
 		require.ErrorIs(t, err, errors.ErrUnsupported)
 		return
 	}
+
 	for round := range Chaos(8, 200) {
 		key := fmt.Sprintf("race/%d", round)
 		var winners atomic.Int32
@@ -247,6 +264,7 @@ func ifAbsent(t *testing.T, s *filestore.Store) {
 			})
 		}
 		wg.Wait()
+
 		require.EqualValues(t, 1, winners.Load())
 		require.Equal(t, winner.Load(), get(t, s, key))
 		o, err := s.Stat(t.Context(), key)
@@ -255,12 +273,14 @@ func ifAbsent(t *testing.T, s *filestore.Store) {
 	}
 }
 
+// ifMatch checks that concurrent writers of a counter lose no increment.
 func ifMatch(t *testing.T, s *filestore.Store) {
 	if !s.Capabilities().IfMatch {
 		_, err := s.WriteFile(t.Context(), "k", nil, &filestore.PutOptions{IfMatch: "1"})
 		require.ErrorIs(t, err, errors.ErrUnsupported)
 		return
 	}
+
 	put(t, s, "n", "0")
 	var wins atomic.Int32
 	var wg sync.WaitGroup
@@ -279,6 +299,7 @@ func ifMatch(t *testing.T, s *filestore.Store) {
 					t.Error(err)
 					return
 				}
+
 				if _, err := s.WriteFile(t.Context(), "n", fmt.Append(nil, n+1), &filestore.PutOptions{IfMatch: o.Version}); err == nil {
 					wins.Add(1)
 				} else if !errors.Is(err, filestore.ErrPrecondition) {
@@ -288,11 +309,13 @@ func ifMatch(t *testing.T, s *filestore.Store) {
 		})
 	}
 	wg.Wait()
+
 	require.Equal(t, fmt.Sprint(wins.Load()), get(t, s, "n"))
 	_, err := s.WriteFile(t.Context(), "absent", nil, &filestore.PutOptions{IfMatch: "1"})
 	require.ErrorIs(t, err, filestore.ErrPrecondition)
 }
 
+// failedPut checks that a Put that fails in any way leaves the old object and no other.
 func failedPut(t *testing.T, s *filestore.Store) {
 	put(t, s, "k", "old")
 	broken := errors.New("broken")
@@ -349,6 +372,7 @@ func neverTorn(t *testing.T, s *filestore.Store) {
 		blocks[i] = block(i)
 	}
 	put(t, s, "k", string(blocks[0]))
+
 	var reads, versions atomic.Int64
 	want := int64(Chaos(200, 1000000))
 	done := make(chan struct{})
@@ -373,6 +397,7 @@ func neverTorn(t *testing.T, s *filestore.Store) {
 			}
 		})
 	}
+
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for i := 1; ; i++ {
@@ -387,17 +412,20 @@ func neverTorn(t *testing.T, s *filestore.Store) {
 			}
 		}
 	})
+
 	wg.Wait()
 	close(done)
 	writer.Wait()
 	t.Logf("%d reads, none torn; the version changed %d times under the readers", want, versions.Load())
 }
 
+// readerKeeps checks that an open reader survives the replacement and deletion of its object.
 func readerKeeps(t *testing.T, s *filestore.Store) {
 	put(t, s, "k", "old old old")
 	r, _, err := s.Get(t.Context(), "k", nil)
 	require.NoError(t, err)
 	defer r.Close()
+
 	put(t, s, "k", "new")
 	require.NoError(t, s.Delete(t.Context(), "k"))
 	b, err := io.ReadAll(r)
@@ -410,10 +438,12 @@ func helpers(t *testing.T, s *filestore.Store) {
 	for _, key := range []string{"ab/1", "ab/2/3", "abc/1", "x"} {
 		put(t, s, key, key)
 	}
+
 	n, err := s.RemovePrefix(ctx, "ab")
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
 	require.Equal(t, []string{"abc/1", "x"}, listed(t, s, "", ""))
+
 	ok, err := s.Exists(ctx, "x")
 	require.NoError(t, err)
 	require.True(t, ok)
@@ -424,6 +454,7 @@ func helpers(t *testing.T, s *filestore.Store) {
 	require.False(t, ok)
 	require.Equal(t, "x", get(t, s, "y/z"))
 	require.ErrorIs(t, s.Move(ctx, "none", "some"), fs.ErrNotExist)
+
 	st := s.Stats()
 	require.Positive(t, st.Puts)
 	require.Positive(t, st.BytesIn)
@@ -440,6 +471,7 @@ func fileSystem(t *testing.T, s *filestore.Store) {
 	b, err := fs.ReadFile(s.FS(t.Context()), "a/b/2.txt")
 	require.NoError(t, err)
 	require.Equal(t, "a/b/2.txt", string(b))
+
 	var walked []string
 	require.NoError(t, fs.WalkDir(s.FS(t.Context()), ".", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {

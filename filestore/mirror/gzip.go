@@ -21,6 +21,7 @@ func newPaddedGzip(r io.Reader) (*paddedGzip, error) {
 
 func (z *paddedGzip) Read(b []byte) (int, error) {
 	for {
+		// Without this, the reader would take the padding for the header of another member.
 		z.member.Multistream(false)
 		n, err := z.member.Read(b)
 		if err != io.EOF {
@@ -35,6 +36,7 @@ func (z *paddedGzip) Read(b []byte) (int, error) {
 	}
 }
 
+// nextMember skips any zero bytes and starts the next member. It returns io.EOF if there is none.
 func (z *paddedGzip) nextMember() error {
 	for {
 		c, err := z.in.ReadByte()

@@ -69,10 +69,12 @@ func signedMessage(id, version, sum string) []byte {
 	return fmt.Appendf(nil, "nines extension\n%q\n%q\n%s\n", id, version, sum)
 }
 
+// verify returns ErrSignature unless Config.Keys is empty or one of them has signed the bundle.
 func (m *Mirror) verify(id, version, sum string, signature []byte) error {
 	if len(m.cfg.Keys) == 0 {
 		return nil
 	}
+
 	for _, key := range m.cfg.Keys {
 		if ed25519.Verify(key, signedMessage(id, version, sum), signature) {
 			return nil
@@ -81,6 +83,7 @@ func (m *Mirror) verify(id, version, sum string, signature []byte) error {
 	return fmt.Errorf("%w of extension %s: none of Config.Keys has signed version %q with this content", ErrSignature, id, version)
 }
 
+// begin returns an error if the Mirror is closed or id is not valid.
 func (m *Mirror) begin(id string) error {
 	if m.life.Closed() {
 		return ErrClosed
@@ -91,8 +94,10 @@ func (m *Mirror) begin(id string) error {
 	return nil
 }
 
+// key returns the key in the store of one of an extension's objects.
 func (m *Mirror) key(id, name string) string { return m.cfg.Prefix + "/" + id + "/" + name }
 
+// bundleName returns the name of the object that holds the bundle with the checksum sum.
 func bundleName(sum string) string { return sum + ".tar.gz" }
 
 // Install installs or upgrades an extension on all nodes. A new extension is disabled, and an
@@ -108,13 +113,16 @@ func (m *Mirror) Install(ctx context.Context, id, version string, bundle io.Read
 	if opts == nil {
 		opts = &InstallOptions{}
 	}
+
 	if err := m.install(ctx, id, version, bundle, opts); err != nil {
 		return Extension{}, fmt.Errorf("mirror: install %s: %w", id, err)
 	}
+
 	m.announceChange(ctx)
 	if err := m.sync(ctx); err != nil {
 		return Extension{}, fmt.Errorf("mirror: install %s: it is in the store but not yet on this node: %w", id, err)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.failed[id]; err != nil {
@@ -128,6 +136,7 @@ func (m *Mirror) install(ctx context.Context, id, version string, bundle io.Read
 	if err := m.prepare(); err != nil {
 		return err
 	}
+
 	f, sum, size, err := m.spool(ctx, bundle)
 	if err != nil {
 		return err
@@ -136,9 +145,11 @@ func (m *Mirror) install(ctx context.Context, id, version string, bundle io.Read
 		_ = f.Close()
 		_ = os.Remove(f.Name())
 	}()
+
 	if err := m.verify(id, version, sum, opts.Signature); err != nil {
 		return err
 	}
+
 	trial, err := os.MkdirTemp(filepath.Join(m.cfg.Dir, stagingDir), "trial-")
 	if err != nil {
 		return err
@@ -147,6 +158,7 @@ func (m *Mirror) install(ctx context.Context, id, version string, bundle io.Read
 	if err != nil {
 		return err
 	}
+
 	if err := m.upload(ctx, id, f, sum, size); err != nil {
 		return err
 	}
@@ -154,20 +166,24 @@ func (m *Mirror) install(ctx context.Context, id, version string, bundle io.Read
 	if err := m.publish(ctx, next, opts.IsUpgrade); err != nil {
 		return err
 	}
+
 	// A concurrent Remove may have deleted the bundle as part of the previous installation.
 	if exists, err := m.cfg.Store.Exists(ctx, m.key(id, bundleName(sum))); err == nil && !exists {
 		if err := m.upload(ctx, id, f, sum, size); err != nil {
 			return err
 		}
 	}
+
 	m.removeUnused(ctx, id)
 	return nil
 }
 
+// upload stores the spooled bundle f under the name of its checksum.
 func (m *Mirror) upload(ctx context.Context, id string, f *os.File, sum string, size int64) error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
+
 	raw, err := hex.DecodeString(sum)
 	if err != nil {
 		return err
@@ -182,6 +198,7 @@ func (m *Mirror) spool(ctx context.Context, r io.Reader) (f *os.File, sum string
 	if f, err = os.CreateTemp(filepath.Join(m.cfg.Dir, stagingDir), "bundle-"); err != nil {
 		return nil, "", 0, err
 	}
+
 	h := sha256.New()
 	size, err = io.Copy(io.MultiWriter(f, h), io.LimitReader(ctxReader{ctx, r}, m.cfg.MaxBundle+1))
 	if err == nil && size > m.cfg.MaxBundle {
@@ -190,6 +207,7 @@ func (m *Mirror) spool(ctx context.Context, r io.Reader) (f *os.File, sum string
 	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
+
 	if err != nil {
 		_ = os.Remove(f.Name())
 		return nil, "", 0, errors.Join(err, f.Close())
@@ -197,6 +215,7 @@ func (m *Mirror) spool(ctx context.Context, r io.Reader) (f *os.File, sum string
 	return f, hex.EncodeToString(h.Sum(nil)), size, nil
 }
 
+// ctxReader checks its context before each Read.
 type ctxReader struct {
 	ctx context.Context
 	r   io.Reader
@@ -236,12 +255,16 @@ func (m *Mirror) publish(ctx context.Context, next manifest, isUpgrade func(stri
 				opts.IfMatch = o.Version
 			}
 		}
+
 		b, err := json.Marshal(next)
 		if err != nil {
 			return err
 		}
 		opts.ContentType = "application/json"
 		_, err = m.cfg.Store.WriteFile(ctx, m.key(next.ID, manifestName), b, &opts)
+
+		// A lost race is repeated. So is a write whose outcome is unknown, and if no later attempt
+		// succeeds, that is the error.
 		if errors.Is(err, outcome.ErrUnknown) {
 			failure = err
 		} else if !errors.Is(err, fs.ErrExist) && !errors.Is(err, filestore.ErrPrecondition) {
@@ -259,10 +282,12 @@ func (m *Mirror) readManifest(ctx context.Context, id string) (manifest, filesto
 		return manifest{}, o, err
 	}
 	defer r.Close()
+
 	b, err := io.ReadAll(io.LimitReader(r, maxManifest))
 	if err != nil {
 		return manifest{}, o, err
 	}
+
 	var got manifest
 	if err := json.Unmarshal(b, &got); err != nil {
 		return manifest{}, o, fmt.Errorf("its manifest is damaged: %w", err)
@@ -281,6 +306,7 @@ func (m *Mirror) removeUnused(ctx context.Context, id string) {
 	if err != nil {
 		return
 	}
+
 	keep := []string{manifestName, bundleName(current.SHA256), enabledPrefix + current.Lineage}
 	for o, err := range m.cfg.Store.List(ctx, m.key(id, ""), "") {
 		if err != nil {
@@ -298,6 +324,7 @@ func (m *Mirror) Remove(ctx context.Context, id string) error {
 	if err := m.begin(id); err != nil {
 		return err
 	}
+
 	current, o, err := m.readManifest(ctx, id)
 	if o.Key != "" { // A damaged manifest is deleted too.
 		if err = m.cfg.Store.Delete(ctx, o.Key); errors.Is(err, fs.ErrNotExist) {
@@ -307,6 +334,7 @@ func (m *Mirror) Remove(ctx context.Context, id string) error {
 	if err != nil {
 		return fmt.Errorf("mirror: remove %s: %w", id, err)
 	}
+
 	// The extension is already uninstalled; this only frees its objects.
 	err = m.removeInstallation(ctx, id, current.Lineage, o.Modified)
 	m.announceChange(ctx)
@@ -326,12 +354,15 @@ func (m *Mirror) removeInstallation(ctx context.Context, id, lineage string, ins
 			errs = append(errs, err)
 			break
 		}
+
 		name := strings.TrimPrefix(o.Key, m.key(id, ""))
 		mayBeInUse := strings.HasSuffix(name, bundleName("")) ||
 			(strings.HasPrefix(name, enabledPrefix) && name != enabledPrefix+lineage)
 		if name == manifestName || (mayBeInUse && o.Modified.After(installed)) {
 			continue
 		}
+
+		// An object that is reported missing counts as deleted only if a listing confirms that.
 		if err := m.cfg.Store.Delete(ctx, o.Key); !errors.Is(err, fs.ErrNotExist) || !m.isUnlisted(ctx, o.Key) {
 			errs = append(errs, err)
 		}
@@ -345,6 +376,7 @@ func (m *Mirror) SetEnabled(ctx context.Context, id string, enabled bool) error 
 	if err := m.begin(id); err != nil {
 		return err
 	}
+
 	current, _, err := m.readManifest(ctx, id)
 	if err == nil {
 		key := m.key(id, enabledPrefix+current.Lineage)
@@ -357,6 +389,7 @@ func (m *Mirror) SetEnabled(ctx context.Context, id string, enabled bool) error 
 	if err != nil {
 		return fmt.Errorf("mirror: set %s to enabled=%v: %w", id, enabled, err)
 	}
+
 	m.announceChange(ctx)
 	return m.sync(ctx)
 }

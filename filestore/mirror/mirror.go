@@ -25,8 +25,8 @@ import (
 
 // How a mirror works
 //
-// The store holds the desired state. Install, Remove and SetEnabled (install.go) change it, ask the
-// other members to sync, and sync this node. Each extension has these objects below Config.Prefix:
+// The store holds the desired state. Install, Remove and SetEnabled (install.go) change it, notify
+// the other members, and sync this node. Each extension has these objects below Config.Prefix:
 //
 //	ID/manifest.json    the installed version; without it, the extension is not installed
 //	ID/SHA256.tar.gz    a bundle, named by its checksum
@@ -64,9 +64,9 @@ const (
 	versionsDir = ".versions"
 	stateFile   = ".state.json"
 
-	firstRetry     = time.Second
-	gracePeriod    = time.Minute // how long unused local folders and stored objects are kept
-	requestTimeout = 5 * time.Second
+	firstRetry     = time.Second     // the first backoff of Run
+	gracePeriod    = time.Minute     // how long unused local folders and stored objects are kept
+	requestTimeout = 5 * time.Second // limits the requests to other members, and the sync in Check
 )
 
 // Cluster lets mirrors notify each other of changes. *cluster.Node implements it.
@@ -147,6 +147,7 @@ func New(cfg Config) (*Mirror, error) {
 	bad := func(field string, value any, remedy string) {
 		errs = append(errs, fmt.Errorf("mirror: Config.%s is %v: %s", field, value, remedy))
 	}
+
 	if cfg.Store == nil {
 		bad("Store", "nil", "give the store that all nodes share")
 	}
@@ -156,23 +157,27 @@ func New(cfg Config) (*Mirror, error) {
 	if nilcheck.IsNilPointer(cfg.Cluster) {
 		bad("Cluster", "a nil pointer", "give the cluster's node, or leave it out")
 	}
+
 	if cfg.Prefix == "" {
 		cfg.Prefix = "extensions"
 	}
 	if err := filestore.CheckKey(cfg.Prefix); err != nil {
 		errs = append(errs, fmt.Errorf("mirror: Config.Prefix: %w", err))
 	}
+
 	if cfg.Interval == 0 {
 		cfg.Interval = 30 * time.Second
 	}
 	if cfg.Interval < 100*time.Millisecond || cfg.Interval > time.Hour {
 		bad("Interval", cfg.Interval, "give 100ms to 1h, or 0 for 30s")
 	}
+
 	for i, key := range cfg.Keys {
 		if len(key) != ed25519.PublicKeySize {
 			bad(fmt.Sprintf("Keys[%d]", i), fmt.Sprintf("%d bytes", len(key)), "give a public key of 32 bytes")
 		}
 	}
+
 	for field, value := range map[string]*int64{"MaxBundle": &cfg.MaxBundle, "MaxSize": &cfg.MaxSize} {
 		if *value < 0 {
 			bad(field, *value, "give a number of bytes, or 0 for the default")
@@ -181,6 +186,7 @@ func New(cfg Config) (*Mirror, error) {
 	if cfg.MaxFiles < 0 {
 		bad("MaxFiles", cfg.MaxFiles, "give a number of files, or 0 for 10000")
 	}
+
 	if cfg.MaxBundle == 0 {
 		cfg.MaxBundle = 256 << 20
 	}
@@ -193,6 +199,7 @@ func New(cfg Config) (*Mirror, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
@@ -207,6 +214,7 @@ func New(cfg Config) (*Mirror, error) {
 	}, nil
 }
 
+// topic returns the topic of the requests between the mirrors of one prefix.
 func (m *Mirror) topic() string { return "nines.mirror." + m.cfg.Prefix }
 
 // Run keeps the directory in sync until ctx ends or Shutdown is called.
@@ -217,6 +225,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 	}
 	defer m.life.Finish()
 	m.started.Store(true)
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -227,9 +236,11 @@ func (m *Mirror) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	})
+
 	if m.cfg.Cluster != nil {
 		defer m.cfg.Cluster.Handle(m.topic(), m.handleRequest)()
 	}
+
 	backoff := firstRetry
 	for ctx.Err() == nil {
 		if err := m.sync(ctx); err != nil {
@@ -237,6 +248,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 		} else {
 			backoff = firstRetry
 		}
+
 		timer := time.NewTimer(m.nextInterval(backoff))
 		select {
 		case <-ctx.Done():
@@ -245,6 +257,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 		}
 		timer.Stop()
 	}
+
 	cancel()
 	wg.Wait()
 	return nil
@@ -259,6 +272,7 @@ func (m *Mirror) nextInterval(backoff time.Duration) time.Duration {
 	return m.cfg.Interval
 }
 
+// isFailing reports whether the last sync has failed, as a whole or for any extension.
 func (m *Mirror) isFailing() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -276,6 +290,7 @@ func (m *Mirror) List() []Extension {
 	if !m.loaded {
 		m.loadLocked()
 	}
+
 	return slices.SortedFunc(maps.Values(m.local), func(a, b Extension) int {
 		if a.ID < b.ID {
 			return -1
@@ -314,6 +329,7 @@ func (m *Mirror) Check(ctx context.Context) error {
 	if m.life.Closed() {
 		return ErrClosed
 	}
+
 	if !m.started.Load() && m.isFailing() && m.syncMu.TryLock() { // Another sync may outlast ctx.
 		if _, ok := ctx.Deadline(); !ok {
 			var cancel context.CancelFunc
@@ -323,6 +339,7 @@ func (m *Mirror) Check(ctx context.Context) error {
 		_ = m.syncLocked(ctx) // It records its result.
 		m.syncMu.Unlock()
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -344,6 +361,7 @@ func (m *Mirror) Check(ctx context.Context) error {
 func (m *Mirror) Stats() Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := m.stats
 	s.Extensions, s.Failed = len(m.local), len(m.failed)
 	for _, e := range m.local {
@@ -360,6 +378,7 @@ func (m *Mirror) Status(ctx context.Context) map[string][]Extension {
 	if m.cfg.Cluster == nil {
 		return map[string][]Extension{"": m.List()}
 	}
+
 	all := map[string][]Extension{m.cfg.Cluster.ID(): m.List()}
 	var mu sync.Mutex
 	m.requestAll(ctx, func(id string, response []byte) {
@@ -373,8 +392,8 @@ func (m *Mirror) Status(ctx context.Context) map[string][]Extension {
 	return all
 }
 
-// A request between mirrors is one of these bytes, which are wire format. msgChanged asks the
-// receiver to sync and has an empty response. The response to msgStatus is the receiver's List as
+// A request between mirrors is one of these bytes, which are wire format. msgChanged makes the
+// receiver sync and has an empty response. The response to msgStatus is the receiver's List as
 // JSON.
 const (
 	msgChanged = 1
@@ -387,8 +406,10 @@ func (m *Mirror) requestAll(ctx context.Context, onResponse func(id string, resp
 	if m.cfg.Cluster == nil {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for _, id := range m.cfg.Cluster.Alive() {
 		if id == m.cfg.Cluster.ID() {
@@ -403,8 +424,8 @@ func (m *Mirror) requestAll(ctx context.Context, onResponse func(id string, resp
 	wg.Wait()
 }
 
-// announceChange asks the other members to sync now. A member that misses the request finds the
-// change at its next poll.
+// announceChange requests that the other members sync now. A member that misses the request finds
+// the change at its next poll.
 func (m *Mirror) announceChange(ctx context.Context) {
 	m.requestAll(ctx, func(string, []byte) {}, []byte{msgChanged})
 }
@@ -417,6 +438,7 @@ func (m *Mirror) handleRequest(_ context.Context, _ string, payload []byte) ([]b
 	if payload[0] == msgStatus {
 		return json.Marshal(m.List())
 	}
+
 	wake.Send(m.wake)
 	return nil, nil
 }
@@ -432,11 +454,13 @@ func (m *Mirror) notifyLocked() {
 // is gone.
 func (m *Mirror) loadLocked() {
 	m.loaded = true
+
 	b, err := os.ReadFile(filepath.Join(m.cfg.Dir, stateFile))
 	var list []Extension
 	if err != nil || json.Unmarshal(b, &list) != nil {
 		return
 	}
+
 	for _, e := range list {
 		if fi, err := os.Stat(e.Path); validID.MatchString(e.ID) && err == nil && fi.IsDir() && filepath.Dir(e.Path) == m.versionsPath() {
 			m.local[e.ID] = e

@@ -26,10 +26,12 @@ func (m *Mirror) prepare() error {
 			return err
 		}
 	}
+
 	if m.swept {
 		return nil
 	}
 	m.swept = true
+
 	m.mu.Lock()
 	if !m.loaded {
 		m.loadLocked()
@@ -57,12 +59,14 @@ func (m *Mirror) sync(ctx context.Context) error {
 // syncLocked is sync for a caller that holds syncMu.
 func (m *Mirror) syncLocked(ctx context.Context) error {
 	err := m.syncAll(ctx)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stats.Syncs++
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	if err != nil {
 		m.stats.Failures++
 		if m.syncErr == nil {
@@ -75,10 +79,12 @@ func (m *Mirror) syncLocked(ctx context.Context) error {
 	return err
 }
 
+// syncAll reads the desired state, updates each extension and commits the result.
 func (m *Mirror) syncAll(ctx context.Context) error {
 	if err := m.prepare(); err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	before := maps.Clone(m.local)
 	m.mu.Unlock()
@@ -86,6 +92,7 @@ func (m *Mirror) syncAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	after := map[string]Extension{}
 	for id, w := range want {
 		e, err := m.ensureLocal(ctx, w, before[id])
@@ -100,6 +107,8 @@ func (m *Mirror) syncAll(ctx context.Context) error {
 		}
 		after[id] = e
 	}
+
+	// An extension whose state cannot be read stays as it is.
 	for id := range failed {
 		if e, ok := before[id]; ok && want[id].ID == "" {
 			after[id] = e
@@ -112,10 +121,11 @@ func (m *Mirror) syncAll(ctx context.Context) error {
 // have changed since the last call. failed holds the extensions whose state cannot be read.
 func (m *Mirror) readDesired(ctx context.Context) (want map[string]desired, failed map[string]error, err error) {
 	prefix := m.cfg.Prefix + "/"
-	versions := map[string]string{}
-	enabled := map[string]bool{}
+	versions := map[string]string{} // the Version of each manifest, by ID
+	enabled := map[string]bool{}    // the enabled markers, by ID, a slash and the lineage
 	want = map[string]desired{}
 	failed = map[string]error{}
+
 	for o, err := range m.cfg.Store.List(ctx, prefix, "") {
 		if omitted, ok := errors.AsType[*filestore.OmittedError](err); ok && omitted.Files[prefix] == nil {
 			for key, cause := range omitted.Files {
@@ -133,6 +143,7 @@ func (m *Mirror) readDesired(ctx context.Context) (want map[string]desired, fail
 		if err != nil {
 			return nil, nil, err
 		}
+
 		id, name, _ := strings.Cut(strings.TrimPrefix(o.Key, prefix), "/")
 		switch {
 		case !validID.MatchString(id):
@@ -142,6 +153,8 @@ func (m *Mirror) readDesired(ctx context.Context) (want map[string]desired, fail
 			enabled[id+"/"+strings.TrimPrefix(name, enabledPrefix)] = true
 		}
 	}
+
+	// Only the manifests that are still listed stay in the cache.
 	cache := map[string]cachedManifest{}
 	for id, version := range versions {
 		c, ok := m.manifests[id]
@@ -160,9 +173,11 @@ func (m *Mirror) readDesired(ctx context.Context) (want map[string]desired, fail
 			}
 			c = cachedManifest{o.Version, got}
 		}
+
 		cache[id] = c
 		want[id] = desired{c.manifest, enabled[id+"/"+c.Lineage]}
 	}
+
 	m.manifests = cache
 	return want, failed, nil
 }
@@ -178,6 +193,7 @@ func (m *Mirror) isUnlisted(ctx context.Context, key string) bool {
 	return true
 }
 
+// folderName returns the name of a version's folder in versionsDir.
 func folderName(w manifest) string { return w.ID + "@" + w.SHA256[:32] }
 
 // ensureLocal verifies the signature of an extension, fetches its files if they are missing, and
@@ -187,11 +203,13 @@ func (m *Mirror) ensureLocal(ctx context.Context, w desired, current Extension) 
 	if err := m.verify(w.ID, w.Version, w.SHA256, w.Signature); err != nil {
 		return Extension{}, err
 	}
+
 	if fi, err := os.Stat(e.Path); err != nil || !fi.IsDir() {
 		if err := m.fetch(ctx, w.manifest, e.Path); err != nil {
 			return Extension{}, err
 		}
 	}
+
 	if current.Path != e.Path || !m.isLinked(e) {
 		if err := m.link(e); err != nil {
 			return Extension{}, err
@@ -210,11 +228,13 @@ func (m *Mirror) fetch(ctx context.Context, w manifest, target string) (err erro
 			m.cfg.Logger.Warn("cannot install extension on this node", "id", w.ID, "version", w.Version, "err", err)
 		}
 	}()
+
 	r, _, err := m.cfg.Store.Get(ctx, m.key(w.ID, bundleName(w.SHA256)), nil)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+
 	f, sum, _, err := m.spool(ctx, r)
 	if err != nil {
 		return err
@@ -226,6 +246,7 @@ func (m *Mirror) fetch(ctx context.Context, w manifest, target string) (err erro
 	if sum != w.SHA256 {
 		return fmt.Errorf("%w: its bundle has the SHA-256 %s instead of %s", filestore.ErrCorrupt, sum, w.SHA256)
 	}
+
 	staging, err := os.MkdirTemp(filepath.Join(m.cfg.Dir, stagingDir), "unpack-")
 	if err != nil {
 		return err
@@ -237,6 +258,7 @@ func (m *Mirror) fetch(ctx context.Context, w manifest, target string) (err erro
 	if err := unpack(ctx, f, staging, limits{m.cfg.MaxSize, m.cfg.MaxFiles}); err != nil {
 		return err
 	}
+
 	if err := os.Rename(staging, target); err != nil {
 		return err
 	}
@@ -244,12 +266,14 @@ func (m *Mirror) fetch(ctx context.Context, w manifest, target string) (err erro
 	return syncPath(m.versionsPath())
 }
 
+// count changes the statistics under the lock.
 func (m *Mirror) count(fn func(*Stats)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fn(&m.stats)
 }
 
+// syncPath makes the entries of a folder durable.
 func syncPath(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -258,6 +282,7 @@ func syncPath(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
+// isLinked reports whether the link of an extension points at the folder of e.
 func (m *Mirror) isLinked(e Extension) bool {
 	target, err := os.Readlink(filepath.Join(m.cfg.Dir, e.ID))
 	return err == nil && target == filepath.Join(versionsDir, filepath.Base(e.Path))
@@ -269,6 +294,7 @@ func (m *Mirror) link(e Extension) error {
 	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := os.Symlink(filepath.Join(versionsDir, filepath.Base(e.Path)), name); err != nil {
 		return err
 	}
@@ -286,10 +312,12 @@ func (m *Mirror) commit(before, after map[string]Extension, failed map[string]er
 			}
 		}
 	}
+
 	changed := !maps.Equal(before, after)
 	if changed {
 		errs = append(errs, m.saveState(after))
 	}
+
 	m.mu.Lock()
 	for _, e := range before {
 		if after[e.ID].Path != e.Path {
@@ -299,6 +327,7 @@ func (m *Mirror) commit(before, after map[string]Extension, failed map[string]er
 	for _, e := range after {
 		delete(m.retired, filepath.Base(e.Path))
 	}
+
 	var expired []string
 	for name, since := range m.retired {
 		if time.Since(since) > gracePeriod {
@@ -306,12 +335,14 @@ func (m *Mirror) commit(before, after map[string]Extension, failed map[string]er
 			delete(m.retired, name)
 		}
 	}
+
 	m.local = after
 	m.failed = failed
 	if changed {
 		m.notifyLocked()
 	}
 	m.mu.Unlock()
+
 	for _, name := range expired {
 		errs = append(errs, os.RemoveAll(filepath.Join(m.versionsPath(), name)))
 	}
@@ -325,10 +356,12 @@ func (m *Mirror) saveState(local map[string]Extension) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Join(m.cfg.Dir, stagingDir), "state-")
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(b)
 	if err == nil {
 		err = f.Sync()
@@ -350,6 +383,7 @@ func (m *Mirror) sweep(local map[string]Extension) {
 			_ = m.link(e) // The next sync tries again and reports the error.
 		}
 	}
+
 	each := func(dir string, fn func(name string)) {
 		entries, err := os.ReadDir(dir)
 		if err != nil {
@@ -359,6 +393,7 @@ func (m *Mirror) sweep(local map[string]Extension) {
 			fn(e.Name())
 		}
 	}
+
 	each(filepath.Join(m.cfg.Dir, stagingDir), func(name string) { _ = os.RemoveAll(filepath.Join(m.cfg.Dir, stagingDir, name)) })
 	each(m.versionsPath(), func(name string) {
 		if !keep[name] {

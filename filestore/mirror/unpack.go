@@ -36,10 +36,12 @@ func unpack(ctx context.Context, r io.Reader, dir string, max limits) error {
 		return err
 	}
 	defer root.Close()
+
 	z, err := newPaddedGzip(ctxReader{ctx, r})
 	if err != nil {
 		return fmt.Errorf("%w: no gzip: %w", ErrBundle, err)
 	}
+
 	u := &unpacker{root: root, max: max, seen: map[string]bool{}, dirs: map[string]bool{".": true}}
 	// The limit includes the headers, so it also stops a decompression bomb made of them.
 	t := tar.NewReader(io.LimitReader(z, max.size+int64(max.files)*4096+1<<20))
@@ -51,17 +53,20 @@ func unpack(ctx context.Context, r io.Reader, dir string, max limits) error {
 		if err != nil {
 			return bundleError(ctx, "the archive is damaged", err)
 		}
-		if err := u.entry(ctx, h, t); err != nil {
+		if err := u.unpackEntry(ctx, h, t); err != nil {
 			return err
 		}
 	}
+
 	if len(u.seen) == 0 {
 		return fmt.Errorf("%w: it is empty", ErrBundle)
 	}
+
 	// gzip verifies its checksum only at the end of the stream.
 	if _, err := io.Copy(io.Discard, io.LimitReader(z, 1<<20)); err != nil {
 		return bundleError(ctx, "the archive is damaged", err)
 	}
+
 	for d := range u.dirs {
 		if err := syncDir(root, d); err != nil {
 			return err
@@ -89,12 +94,14 @@ type unpacker struct {
 	dirs    map[string]bool
 }
 
-func (u *unpacker) entry(ctx context.Context, h *tar.Header, r io.Reader) error {
+// unpackEntry unpacks one entry of the archive, whose content r provides.
+func (u *unpacker) unpackEntry(ctx context.Context, h *tar.Header, r io.Reader) error {
 	bad := func(why string) error { return fmt.Errorf("%w: %q: %s", ErrBundle, shorten(h.Name), why) }
 	u.entries++
 	if u.entries > u.max.files {
 		return u.tooMany()
 	}
+
 	name := strings.TrimPrefix(h.Name, "./")
 	switch h.Typeflag {
 	case tar.TypeDir:
@@ -108,6 +115,7 @@ func (u *unpacker) entry(ctx context.Context, h *tar.Header, r io.Reader) error 
 	default:
 		return bad("it is a link, a device or something else that is neither file nor folder")
 	}
+
 	if why := badName(name); why != "" {
 		return bad(why)
 	}
@@ -116,9 +124,11 @@ func (u *unpacker) entry(ctx context.Context, h *tar.Header, r io.Reader) error 
 	} else {
 		u.seen[lower] = true
 	}
+
 	if h.Typeflag == tar.TypeDir {
 		return u.mkdir(name)
 	}
+
 	if h.Size > u.max.size-u.size {
 		return fmt.Errorf("%w: it has more than %d bytes (Config.MaxSize)", ErrBundle, u.max.size)
 	}
@@ -126,6 +136,7 @@ func (u *unpacker) entry(ctx context.Context, h *tar.Header, r io.Reader) error 
 	if err := u.mkdir(path.Dir(name)); err != nil {
 		return err
 	}
+
 	mode := fs.FileMode(0o644)
 	if h.Mode&0o111 != 0 {
 		mode = 0o755
@@ -134,11 +145,12 @@ func (u *unpacker) entry(ctx context.Context, h *tar.Header, r io.Reader) error 
 	if err != nil {
 		return err
 	}
+
 	n, err := io.Copy(f, io.LimitReader(ctxReader{ctx, r}, u.max.size-u.size+1))
 	u.size += n
 	switch {
 	case err != nil:
-		if _, ok := errors.AsType[*fs.PathError](err); !ok {
+		if _, ok := errors.AsType[*fs.PathError](err); !ok { // A PathError comes from the disk.
 			err = bundleError(ctx, "the archive is damaged", err)
 		}
 	case n != h.Size || u.size > u.max.size:
@@ -159,6 +171,7 @@ func badName(name string) string {
 	case len(name) > maxPathLen || strings.Count(name, "/") >= maxDepth:
 		return "its name is too long or too deep"
 	}
+
 	for part := range strings.SplitSeq(name, "/") {
 		if len(part) > maxName {
 			return "its name is too long"
@@ -174,6 +187,7 @@ func (u *unpacker) mkdir(name string) error {
 	for d := name; !u.dirs[d]; d = path.Dir(d) {
 		u.dirs[d] = true
 	}
+
 	if u.files+len(u.dirs)-1 > u.max.files { // The top folder does not count.
 		return u.tooMany()
 	}

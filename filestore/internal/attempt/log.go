@@ -30,13 +30,13 @@ func (l *Log) NoteStatus(status int) {
 	switch {
 	case status == http.StatusServiceUnavailable:
 		l.unavailable.Store(true)
-	case status == http.StatusNotImplemented, status == http.StatusInsufficientStorage:
+	case status == http.StatusNotImplemented, status == http.StatusInsufficientStorage: // refusals
 	case status < http.StatusMultipleChoices, status >= statusClientGone:
 		l.lost.Store(true)
 	}
 }
 
-// NoteError records an attempt that had no response.
+// NoteError records an attempt that had no response. One that could not connect has had no effect.
 func (l *Log) NoteError(err error) {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		if op.Op == "dial" || op.Op == "proxyconnect" {
@@ -49,7 +49,7 @@ func (l *Log) NoteError(err error) {
 // InDoubt reports whether an attempt may have taken effect.
 func (l *Log) InDoubt() bool { return l.lost.Load() || l.unavailable.Load() }
 
-// refusals tell a caller that nothing was stored, or that it can repeat the call.
+// refusals mean to a caller that nothing was stored, or that it can repeat the call.
 var refusals = []error{
 	filestore.ErrPrecondition, filestore.ErrBusy, filestore.ErrCorrupt,
 	fs.ErrExist, fs.ErrNotExist, errors.ErrUnsupported,
@@ -82,6 +82,7 @@ func (l *Log) Resolve(ctx context.Context, opts *filestore.PutOptions, err error
 		return err
 	}
 
+	// If no attempt had worse than status 503 and the condition still holds, nothing was stored.
 	throttled := errors.Is(err, filestore.ErrBusy) && !l.lost.Load() && found.satisfies(opts)
 	if throttled {
 		return err

@@ -52,6 +52,8 @@ type watchedBody struct {
 	cut    bool
 }
 
+// watchBody returns a copy of r that reads its body through the result. A request without a known
+// length is returned as it is, and counts as sent in full.
 func watchBody(r *http.Request) (*http.Request, *watchedBody) {
 	body := &watchedBody{ReadCloser: r.Body, unsent: r.ContentLength}
 	if r.ContentLength <= 0 {

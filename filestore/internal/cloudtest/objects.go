@@ -101,6 +101,7 @@ func testListing(t *testing.T, e Suite) {
 		"ab", "\uff21", "\uff22", "\uff23", "😀", "😁", "😂",
 	}
 	require.True(t, slices.IsSorted(keys))
+
 	for _, key := range keys {
 		_, err := s.WriteFile(t.Context(), key, []byte(key), nil)
 		require.NoError(t, err)
@@ -108,6 +109,7 @@ func testListing(t *testing.T, e Suite) {
 	for _, key := range keys {
 		RequireContent(t, s, key, []byte(key))
 	}
+
 	for _, prefix := range []string{"", "a.", "a%", `a\`, "a./"} {
 		for _, delimiter := range []string{"", "/"} {
 			var want, got []string
@@ -134,8 +136,10 @@ func testLargeObjects(t *testing.T, e Suite) {
 		b := random(size)
 		sum := sha256.Sum256(b)
 		opts := &filestore.PutOptions{IfAbsent: true, SHA256: sum[:], Filename: "ä.bin"}
+
 		o, err := s.WriteFile(ctx, key, b, opts)
 		require.NoError(t, err)
+
 		_, err = s.WriteFile(ctx, key, b, opts)
 		require.ErrorIs(t, err, fs.ErrExist)
 		_, err = s.WriteFile(ctx, key, b, &filestore.PutOptions{IfMatch: "1"})
@@ -185,6 +189,7 @@ func testThrottling(t *testing.T, e Suite) {
 		r.Body = http.NoBody
 		return nil
 	})
+
 	_, err := s.Stat(t.Context(), "k")
 	require.ErrorIs(t, err, filestore.ErrBusy)
 	_, err = s.WriteFile(t.Context(), "k", nil, nil)
@@ -226,17 +231,20 @@ func testGzipRanges(t *testing.T, e Suite) {
 	require.EqualValues(t, 2, cuts.Load(), "the download was cut and resumed")
 }
 
-// The first download gets no response, and the next stops halfway.
+// testStalls checks that a download survives stalls. Its first request gets no response, and the
+// next stops halfway.
 func testStalls(t *testing.T, e Suite) {
 	s, want := e.Open(t), random(1<<20)
 	_, err := s.WriteFile(t.Context(), "k", want, nil)
 	require.NoError(t, err)
 	Set(t, e.StallTimeout, time.Second)
 	var downloads atomic.Int64
+
 	e.OnResponse(t, func(r *http.Response) error {
 		if r.Request.Method != http.MethodGet || r.ContentLength < 100_000 {
 			return nil
 		}
+
 		never, w := io.Pipe()
 		context.AfterFunc(r.Request.Context(), func() { w.CloseWithError(context.Canceled) })
 		switch downloads.Add(1) {
@@ -251,6 +259,7 @@ func testStalls(t *testing.T, e Suite) {
 		}
 		return nil
 	})
+
 	got, err := s.ReadFile(timing.Context(t), "k")
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(want, got))
@@ -271,6 +280,7 @@ func testInlineLinks(t *testing.T, e Suite) {
 		opts := &filestore.PutOptions{ContentType: c.stored, ContentDisposition: "inline"}
 		_, err := s.WriteFile(t.Context(), c.key, []byte(c.content), opts)
 		require.NoError(t, err)
+
 		link, err := s.SignedURL(t.Context(), c.key, &filestore.SignOptions{Inline: true, Filename: "a b+c"})
 		require.NoError(t, err)
 		resp, body := Fetch(t, http.MethodGet, link, "", nil)

@@ -52,7 +52,8 @@ func testOvertakenWrite(t *testing.T, e Suite) {
 	}
 }
 
-// The proxy imitates the throttling of the first attempt, and of all lookups.
+// testThrottledRefusal checks that throttling does not make a refusal an unknown outcome. The proxy
+// imitates the throttling of the first attempt, and of all lookups.
 func testThrottledRefusal(t *testing.T, e Suite) {
 	s := e.Open(t)
 	_, err := s.WriteFile(t.Context(), "k", nil, nil)

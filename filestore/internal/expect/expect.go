@@ -46,9 +46,11 @@ func (c *Reader) Read(b []byte) (n int, _ error) {
 	if c.Err != nil {
 		return 0, c.Err
 	}
+
 	n, c.Err = c.r.Read(b)
 	c.hash.Write(b[:n])
 	c.Size += int64(n)
+
 	if c.Err == io.EOF || (0 < c.opts.Size && c.opts.Size < c.Size) {
 		c.Err = cmp.Or(Check(c.opts, c.Size, c.Sum()), c.Err)
 	}

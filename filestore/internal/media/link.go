@@ -14,6 +14,7 @@ func Infer(ctx context.Context, d filestore.Driver, o filestore.Object, download
 	if kind := TypeOf(o, downloadName); kind != "" {
 		return kind, nil
 	}
+
 	r, _, err := d.Get(ctx, o.Key, &filestore.GetOptions{Length: SniffLen})
 	if err != nil {
 		return "", err
@@ -37,6 +38,7 @@ func Link(ctx context.Context, d filestore.Driver, key string, opts *filestore.S
 			err = nil
 		}
 	}
+
 	p := Present(kind, opts.Inline)
 	if kind != "" {
 		contentType = p.ContentType

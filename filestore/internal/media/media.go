@@ -19,8 +19,10 @@ const (
 )
 
 var (
+	// passiveType matches types that a browser displays without running scripts.
 	passiveType = regexp.MustCompile(
 		`^(image/(png|apng|jpeg|gif|webp|avif|bmp|x-icon|vnd\.microsoft\.icon)|text/plain)$`)
+
 	// viewerType matches types that need a built-in viewer, which a sandbox can block. It excludes
 	// subtypes with "+xml", which browsers treat as documents.
 	viewerType = regexp.MustCompile(`^((audio|video)/[a-z0-9.-]+|application/pdf)$`)
@@ -59,10 +61,12 @@ func Present(contentType string, inline bool) Presentation {
 	if err != nil || scriptType.MatchString(mediaType) {
 		return Presentation{ContentType: opaque}
 	}
+
 	if inline && mediaType == "text/plain" && params["charset"] == "" {
 		params["charset"] = "utf-8"
 		contentType = mime.FormatMediaType(mediaType, params)
 	}
+
 	viewer := inline && viewerType.MatchString(mediaType)
 	return Presentation{contentType, viewer || (inline && passiveType.MatchString(mediaType)), viewer}
 }
@@ -75,6 +79,7 @@ func TypeOf(o filestore.Object, downloadName string) string {
 	if o.ContentType != "" && !filledIn {
 		return o.ContentType
 	}
+
 	for _, name := range []string{o.Filename(), o.Key, downloadName} {
 		if kind := byExtension[strings.ToLower(path.Ext(name))]; kind != "" {
 			return kind

@@ -81,10 +81,12 @@ var program = sync.OnceValues(func() (string, error) {
 		}
 		return strings.TrimSpace(string(out)), nil
 	}
+
 	root, err := goCommand("", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines")
 	if err != nil {
 		return "", err
 	}
+
 	// The run that links the program uses a temporary copy, and the next one uses the cache.
 	var path string
 	run := slices.Concat([]string{"run", "-exec=echo"}, buildflags.WithoutRace(), []string{"."})
@@ -108,10 +110,12 @@ func Mount(t testing.TB, source string, opts Options) *NAS {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	n := &NAS{Dir: filepath.Join(Scratch(t), "nas")}
 	if err := os.Mkdir(n.Dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	stop, err := n.serve(source, opts)
 	lab.Need(t, "FUSE", err)
 	t.Cleanup(func() {
@@ -134,6 +138,7 @@ func (n *NAS) serve(source string, opts Options) (stop func(), err error) {
 	cmd := exec.Command(path, source, n.Dir, opts.Cache.String(), opts.Frozen.String())
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
+
 	var conn struct {
 		io.Reader
 		io.WriteCloser
@@ -144,15 +149,18 @@ func (n *NAS) serve(source string, opts Options) (stop func(), err error) {
 	if conn.Reader, err = cmd.StdoutPipe(); err != nil {
 		return nil, err
 	}
+
 	calls := &callbacks{nas: n, mounted: make(chan struct{})}
 	server := rpc.NewServer()
 	if err := server.RegisterName("NAS", calls); err != nil {
 		return nil, err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
 	go server.ServeConn(conn)
+
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 	select {

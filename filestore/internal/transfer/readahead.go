@@ -37,12 +37,14 @@ func (r *ReadAhead) ReadAt(b []byte, offset int64) (n int, err error) {
 		b = b[:left]
 		err = io.EOF
 	}
+
 	if len(b) >= maxExtent || r.reads.Add(1) <= directReads {
 		if err := r.Fetch(b, offset); err != nil {
 			return 0, err
 		}
 		return len(b), err
 	}
+
 	for n < len(b) {
 		e := r.extentAt(offset+int64(n), int64(len(b)-n))
 		data, err := e.load()
@@ -60,12 +62,15 @@ func (r *ReadAhead) ReadAt(b []byte, offset int64) (n int, err error) {
 func (r *ReadAhead) extentAt(offset, want int64) *extent {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	unit := int64(minExtent)
 	if r.Size <= maxCached {
 		unit = maxExtent
 	}
 	start := offset - offset%unit
 	length := (offset + want - start + unit - 1) / unit * unit
+
+	// Look for an extent that has the offset, and make it the most recently used.
 	cached := int64(0)
 	for i, e := range slices.Backward(r.extents) {
 		if e.start <= offset && offset < e.end {
@@ -77,11 +82,14 @@ func (r *ReadAhead) extentAt(offset, want int64) *extent {
 			length = max(length, 2*(e.end-e.start))
 		}
 	}
+
+	// Make room for the new extent.
 	length = min(length, maxExtent, r.Size-start)
 	for cached+length > maxCached {
 		cached -= r.extents[0].end - r.extents[0].start
 		r.extents = slices.Delete(r.extents, 0, 1)
 	}
+
 	e := &extent{start, start + length, sync.OnceValues(func() ([]byte, error) {
 		data := make([]byte, length)
 		return data, r.Fetch(data, start)
@@ -90,6 +98,7 @@ func (r *ReadAhead) extentAt(offset, want int64) *extent {
 	return e
 }
 
+// forget drops an extent whose load has failed, so that a later read tries again.
 func (r *ReadAhead) forget(failed *extent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -31,6 +31,7 @@ func FromMemory(version string, content []byte, start, end int64) io.ReadCloser 
 	return &memoryReader{version, content, end, bytes.NewReader(content[start:end])}
 }
 
+// memoryReader is the result of FromMemory.
 type memoryReader struct {
 	version string
 	content []byte

@@ -21,11 +21,13 @@ func Download[T any](ctx context.Context, timeout time.Duration, open func(conte
 		d := &download{timeout: timeout}
 		d.ctx, d.cancel = context.WithCancelCause(ctx)
 		d.timer = time.AfterFunc(timeout, func() { d.cancel(errStalled) })
+
 		body, attributes, err := open(d.ctx)
 		if err = d.endWait(err); err == nil {
 			d.body = body
 			return d, attributes, nil
 		}
+
 		d.cancel(nil)
 		if err != errStalled {
 			return nil, none, err
@@ -34,6 +36,7 @@ func Download[T any](ctx context.Context, timeout time.Duration, open func(conte
 	return nil, none, errStalled
 }
 
+// download is a reader whose context ends when one Read takes longer than timeout.
 type download struct {
 	body    io.ReadCloser
 	ctx     context.Context

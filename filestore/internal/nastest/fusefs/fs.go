@@ -64,12 +64,14 @@ func (n *node) Open(ctx context.Context, flags uint32) (fs.FileHandle, uint32, s
 	if errno := n.mount.before("open", n.name("")); errno != 0 {
 		return nil, 0, errno
 	}
+
 	path := filepath.Join(n.mount.source, n.name(""))
 	if n.mount.frozen > 0 {
 		if c, ok := n.mount.copied(path); ok {
 			return &frozen{content: c}, fuse.FOPEN_DIRECT_IO, 0
 		}
 	}
+
 	f, err := os.OpenFile(path, int(flags)&^(syscall.O_APPEND|syscall.O_CREAT|syscall.O_EXCL)|syscall.O_NOFOLLOW, 0)
 	if errors.Is(err, syscall.ENOENT) {
 		return nil, 0, syscall.ESTALE
@@ -77,6 +79,7 @@ func (n *node) Open(ctx context.Context, flags uint32) (fs.FileHandle, uint32, s
 	if err != nil {
 		return nil, 0, fs.ToErrno(err)
 	}
+
 	fi, err := f.Stat()
 	if err != nil || fi.Sys().(*syscall.Stat_t).Ino != n.StableAttr().Ino {
 		f.Close()
@@ -92,6 +95,7 @@ func (m *mount) copied(path string) ([]byte, bool) {
 	if c, ok := m.cache[path]; ok && time.Since(c.at) < m.frozen {
 		return c.content, true
 	}
+
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, false

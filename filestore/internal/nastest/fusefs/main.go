@@ -36,6 +36,7 @@ type mount struct {
 	cache map[string]copied // used if frozen is positive
 }
 
+// copied is the content of a file at the time when it was cached.
 type copied struct {
 	at      time.Time
 	content []byte
@@ -45,6 +46,7 @@ func main() {
 	if len(os.Args) != 5 {
 		log.Fatal("usage: fusefs SOURCE DIR CACHE FROZEN")
 	}
+
 	responses, input := io.Pipe()
 	m := &mount{
 		source: os.Args[1],
@@ -56,10 +58,12 @@ func main() {
 			io.WriteCloser
 		}{responses, os.Stdout}),
 	}
+
 	go func() {
 		must(io.Copy(input, os.Stdin))
 		os.Exit(0)
 	}()
+
 	data := must(fs.NewLoopbackRoot(m.source)).(*fs.LoopbackNode).RootData
 	root := &node{LoopbackNode: fs.LoopbackNode{RootData: data}, mount: m}
 	data.RootNode = root
@@ -70,6 +74,7 @@ func main() {
 		NegativeTimeout: &cache,
 		MountOptions:    fuse.MountOptions{DirectMountStrict: true, FsName: "nastest", Name: "nastest"},
 	}))
+
 	if err := m.test.Call("NAS.Mounted", true, new(bool)); err != nil {
 		log.Fatal(err)
 	}

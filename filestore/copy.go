@@ -197,27 +197,8 @@ func (c *copyJob) work(ctx context.Context) error {
 		return err
 	}
 
-	objects := make(chan Object)
-	var workers sync.WaitGroup
-	for range c.opts.Workers {
-		workers.Go(func() {
-			for o := range objects {
-				c.handleObject(ctx, o)
-			}
-		})
-	}
-
-	err = c.feed(ctx, objects)
-	close(objects)
-	workers.Wait()
-
-	// Entries of the journal that this Copy has not used are dropped only if it has handled every
-	// object of the target.
-	if !c.verify && !c.opts.DryRun {
-		sawAll := err == nil && c.opts.Prefix == "" && c.opts.Keys == nil && c.failed.Load() == 0
-		c.journal.save(ctx, sawAll && (c.opts.Delete || c.extra.Load() == 0))
-	}
-
+	err = c.runWorkers(ctx)
+	c.saveJournal(ctx, err)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -229,14 +210,54 @@ func (c *copyJob) work(ctx context.Context) error {
 		return err
 	}
 
-	// A target that has no extras left is a copy of this source, which a later Copy with Delete
-	// needs to know (origin.go). Without Delete, a Copy that has changed nothing spends no request
-	// on that record.
-	complete := c.extra.Load() == 0 || (c.opts.Delete && c.failed.Load() == 0)
-	if listsBoth && !c.opts.DryRun && complete && (c.opts.Delete || c.copied.Load() > 0) {
-		readOrigin(ctx, c.from, c.to, c.opts.Prefix).record(ctx, c.to, c.opts.Prefix)
+	if listsBoth {
+		c.recordOrigin(ctx)
 	}
 	return nil
+}
+
+// runWorkers handles the listed objects concurrently, and returns the error of the listing.
+func (c *copyJob) runWorkers(ctx context.Context) error {
+	objects := make(chan Object)
+	var workers sync.WaitGroup
+	for range c.opts.Workers {
+		workers.Go(func() {
+			for o := range objects {
+				c.handleObject(ctx, o)
+			}
+		})
+	}
+
+	err := c.feed(ctx, objects)
+	close(objects)
+	workers.Wait()
+	return err
+}
+
+// saveJournal saves the journal after the workers have ended with listErr. It drops the entries
+// that this Copy has not used only if it has handled every object that the target keeps.
+func (c *copyJob) saveJournal(ctx context.Context, listErr error) {
+	if c.verify || c.opts.DryRun {
+		return
+	}
+
+	wholeStore := c.opts.Prefix == "" && c.opts.Keys == nil
+	sawAll := listErr == nil && wholeStore && c.failed.Load() == 0
+	c.journal.save(ctx, sawAll && (c.opts.Delete || c.extra.Load() == 0))
+}
+
+// recordOrigin records the source in a target that has no extras left, which a later Copy with
+// Delete needs to know (origin.go). Without Delete, a Copy that has changed nothing spends no
+// request on that record.
+func (c *copyJob) recordOrigin(ctx context.Context) {
+	noExtrasLeft := c.extra.Load() == 0 || (c.opts.Delete && c.failed.Load() == 0)
+	if c.opts.DryRun || !noExtrasLeft {
+		return
+	}
+
+	if c.opts.Delete || c.copied.Load() > 0 {
+		readOrigin(ctx, c.from, c.to, c.opts.Prefix).record(ctx, c.to, c.opts.Prefix)
+	}
 }
 
 // list yields the objects to work on.
@@ -329,7 +350,8 @@ func (c *copyJob) progress() CopyProgress {
 	}
 
 	// The workers can be ahead of countTotals, which lists separately.
-	p.TotalObjects, p.TotalBytes = max(c.total.Load(), p.Objects), max(c.totalBytes.Load(), p.Bytes)
+	p.TotalObjects = max(c.total.Load(), p.Objects)
+	p.TotalBytes = max(c.totalBytes.Load(), p.Bytes)
 	return p
 }
 
@@ -445,25 +467,36 @@ func (c *copyJob) copyObject(ctx context.Context, listed Object, counter *byteCo
 		c.collisions.noteReplaced(o.Key)
 	}
 
-	// The target must report the content that was sent, and unless NoVerify is set, also return it.
-	sum := content.sum()
-	if put.Size != o.Size || (put.SHA256 != nil && !bytes.Equal(put.SHA256, sum)) {
-		return false, fmt.Errorf("%w: the target has %d bytes with checksum %x, the source %d with %x", ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
-	}
-
-	if !c.opts.NoVerify {
-		var back []byte
-		back, put, err = sumOf(ctx, c.to, o.Key)
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
-			return false, errors.New("the object is missing from the target after it was written")
-		case err != nil:
-			return false, fmt.Errorf("the copy cannot be read back: %w", err)
-		case !bytes.Equal(back, sum):
-			return false, fmt.Errorf("%w: the target returns content with checksum %x instead of %x", ErrCorrupt, back, sum)
-		}
+	put, err = c.confirmCopy(ctx, o, put, content.sum())
+	if err != nil {
+		return false, err
 	}
 
 	c.journal.note(ctx, o, put, true)
 	return true, nil
+}
+
+// confirmCopy checks the copy of o, whose content had the checksum sum. put is what the target has
+// reported for the write. Unless NoVerify is set, confirmCopy also reads the copy back. It returns
+// the latest attributes of the copy.
+func (c *copyJob) confirmCopy(ctx context.Context, o, put Object, sum []byte) (Object, error) {
+	if put.Size != o.Size || (put.SHA256 != nil && !bytes.Equal(put.SHA256, sum)) {
+		return Object{}, fmt.Errorf("%w: the target has %d bytes with checksum %x, the source %d with %x",
+			ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
+	}
+	if c.opts.NoVerify {
+		return put, nil
+	}
+
+	back, stored, err := sumOf(ctx, c.to, o.Key)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return Object{}, errors.New("the object is missing from the target after it was written")
+	case err != nil:
+		return Object{}, fmt.Errorf("the copy cannot be read back: %w", err)
+	case !bytes.Equal(back, sum):
+		return Object{}, fmt.Errorf("%w: the target returns content with checksum %x instead of %x",
+			ErrCorrupt, back, sum)
+	}
+	return stored, nil
 }

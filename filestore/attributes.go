@@ -62,7 +62,8 @@ func Disposition(filename string, inline bool) string {
 // exactCopy returns the options that store the same content and attributes again.
 func (o Object) exactCopy() *PutOptions {
 	opts := o.Attributes()
-	opts.Size, opts.SHA256 = o.Size, o.expectedSHA256()
+	opts.Size = o.Size
+	opts.SHA256 = o.expectedSHA256()
 	return opts
 }
 

@@ -55,7 +55,7 @@ func (c *copyJob) checkCollisions(ctx context.Context) error {
 
 	for listed, err := range c.list(ctx) {
 		if err != nil {
-			return omissions{}.merge(err) // The first listing has reported the omitted files.
+			return ignoreOmitted(err) // The first listing has reported the omitted files.
 		}
 		last := c.collisions.replaced[foldKey(listed.Key)]
 		if last == "" || last == listed.Key {

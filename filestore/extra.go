@@ -25,7 +25,7 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 		if more && err == nil {
 			listed++
 		}
-		return (omissions{}).merge(err) // The copy reports omitted files.
+		return ignoreOmitted(err) // The copy reports omitted files.
 	}
 
 	for o, err := range c.to.List(ctx, c.opts.Prefix, "") {
@@ -98,7 +98,7 @@ func (c *copyJob) checkSource(ctx context.Context, extras map[fingerprint][]stri
 	apart := map[[2]string]bool{} // prefixes in the source and the target that do not overlap
 	for o, err := range c.list(ctx) {
 		if err != nil {
-			return omissions{}.merge(err) // Omitted files prevent all deletions.
+			return ignoreOmitted(err) // Omitted files prevent all deletions.
 		}
 		result = nil
 
@@ -160,7 +160,7 @@ func (c *copyJob) deleteObstacles(ctx context.Context, extras []string) (rest []
 
 	for o, err := range c.list(ctx) {
 		if err != nil {
-			return extras, omissions{}.merge(err) // An incomplete listing allows no deletion.
+			return extras, ignoreOmitted(err) // An incomplete listing allows no deletion.
 		}
 		folded := foldKey(o.Key)
 		for name := range withParents(folded) {

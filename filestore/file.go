@@ -218,8 +218,8 @@ func (s *section) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	n, err := s.f.readOpen(b[:min(int64(len(b)), s.left)])
-	s.pos = s.pos + int64(n)
-	s.left = s.left - int64(n)
+	s.pos += int64(n)
+	s.left -= int64(n)
 	return n, err
 }
 
@@ -231,8 +231,9 @@ func (s *section) WriteTo(w io.Writer) (written int64, err error) {
 
 		want := min(s.left, s.f.r.end-s.pos)
 		n, err := s.f.r.writeTo(w, want)
-		written, s.pos = written+n, s.pos+n
-		s.left = s.left - n
+		written += n
+		s.pos += n
+		s.left -= n
 		if err != nil || n < want {
 			return written, cmp.Or(err, io.ErrUnexpectedEOF)
 		}

@@ -124,7 +124,7 @@ func (f storeFS) readDir(name string) ([]fs.DirEntry, error) {
 // checkFolder returns fs.ErrNotExist unless the parent of an empty folder lists it.
 func (f storeFS) checkFolder(name string) error {
 	for o, err := range f.s.List(f.ctx, name, "/") {
-		if err := (omissions{}).merge(err); err != nil || o.Key == name+"/" {
+		if err := ignoreOmitted(err); err != nil || o.Key == name+"/" {
 			return err
 		}
 

@@ -192,7 +192,8 @@ func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (s
 		return "", fmt.Errorf("filestore: sign %q: %w", key, errors.ErrUnsupported)
 	}
 
-	if full.Method == "GET" && (opts == nil || opts.Filename == "") && s.Capabilities().SignedURL {
+	unnamed := opts == nil || opts.Filename == ""
+	if full.Method == "GET" && unnamed && s.Capabilities().SignedURL {
 		full.Filename = cmp.Or(s.storedFilename(ctx, key), full.Filename)
 		if err := ctx.Err(); err != nil {
 			return "", s.end("sign", key, err)

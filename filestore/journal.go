@@ -55,7 +55,8 @@ func pairOf(source, target Object) [16]byte {
 
 // needsJournal reports whether two objects can be compared by their versions but not by checksums.
 func needsJournal(source, target Object) bool {
-	return (source.SHA256 == nil || target.SHA256 == nil) && source.Version != "" && target.Version != ""
+	lacksChecksum := source.SHA256 == nil || target.SHA256 == nil
+	return lacksChecksum && source.Version != "" && target.Version != ""
 }
 
 // journalEntrySize is the length of a result of journalKey and one of pairOf.
@@ -73,7 +74,11 @@ func (j *journal) read(ctx context.Context) {
 	defer r.Close()
 
 	b, _ := io.ReadAll(r) // The entries before a failure are valid.
-	for b, ok := bytes.CutPrefix(b, []byte(journalHeader)); ok && len(b) >= journalEntrySize; b = b[journalEntrySize:] {
+	b, ok := bytes.CutPrefix(b, []byte(journalHeader))
+	if !ok {
+		return
+	}
+	for ; len(b) >= journalEntrySize; b = b[journalEntrySize:] {
 		j.entries[[8]byte(b)] = journalEntry{pair: [16]byte(b[8:])}
 	}
 }

@@ -103,8 +103,14 @@ func withSlashes(name string) string { return strings.ReplaceAll(name, `\`, "/")
 func (s *Store) checkPrefix(prefix string) error {
 	// A prefix may end in a segment that is still empty, "." or "..". The letter completes it.
 	name := prefix + "x"
-	if s.checkConfined(name) != nil ||
-		(s.hasAmbiguousBackslash(prefix) && (s.checkConfined(withSlashes(name)) != nil || hasParentSegment(prefix))) {
+	if s.checkConfined(name) != nil {
+		return unconfinedError(prefix)
+	}
+
+	if !s.hasAmbiguousBackslash(prefix) {
+		return nil
+	}
+	if s.checkConfined(withSlashes(name)) != nil || hasParentSegment(prefix) {
 		return unconfinedError(prefix)
 	}
 	return nil

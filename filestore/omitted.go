@@ -58,8 +58,10 @@ func (e *OmittedError) names() []string { return slices.Sorted(maps.Keys(e.Files
 // omissions collects the files that a bulk call could not handle.
 type omissions map[string]error
 
+// ignoreOmitted returns nil for an OmittedError, and any other error unchanged.
+func ignoreOmitted(err error) error { return omissions{}.merge(err) }
+
 // merge takes over the files of an OmittedError and returns nil. It returns other errors unchanged.
-// Calling it on an empty value therefore ignores omitted files.
 func (m omissions) merge(err error) error {
 	if omitted, ok := errors.AsType[*OmittedError](err); ok {
 		maps.Copy(m, omitted.Files)

@@ -55,10 +55,10 @@ func (o *PutOptions) check() error {
 	size := 0
 	for name, value := range o.Metadata {
 		size += len(name) + len(EncodeMetadata(value))
-		if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || strings.HasPrefix(name, "nines-") {
+		if !isMetadataName(name) {
 			errs = append(errs, fmt.Errorf("PutOptions.Metadata has the name %q: use a-z, 0-9 and -_. and no name that begins with nines-", shorten(name)))
 		}
-		if !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) || strings.TrimSpace(value) != value || strings.Contains(value, "=?") {
+		if !isMetadataValue(value) {
 			errs = append(errs, fmt.Errorf("PutOptions.Metadata[%q] is %q: use UTF-8 without control characters, without space at the ends and without =?", shorten(name), shorten(value)))
 		}
 	}
@@ -67,6 +67,20 @@ func (o *PutOptions) check() error {
 	}
 
 	return errors.Join(errs...)
+}
+
+// isMetadataName reports whether a caller may use name. Those that begin with "nines-" belong to
+// the drivers.
+func isMetadataName(name string) bool {
+	const allowed = "abcdefghijklmnopqrstuvwxyz0123456789-_."
+	return name != "" && strings.Trim(name, allowed) == "" && !strings.HasPrefix(name, "nines-")
+}
+
+// isMetadataValue reports whether a caller may use value. "=?" begins an encoded word; see
+// EncodeMetadata.
+func isMetadataValue(value string) bool {
+	isText := utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl)
+	return isText && strings.TrimSpace(value) == value && !strings.Contains(value, "=?")
 }
 
 // checkHeader returns an error unless value can travel in an HTTP header unchanged.

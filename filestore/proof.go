@@ -296,7 +296,10 @@ func (p *Proof) Stats() ProofStats {
 
 	s := p.stats
 	s.StorageFailing = p.storageFaultLocked() != nil
-	s.Ready, s.Established, s.StoreID, s.Members = p.firstRoundDone, p.established, p.storeID, len(p.peers)
+	s.Ready = p.firstRoundDone
+	s.Established = p.established
+	s.StoreID = p.storeID
+	s.Members = len(p.peers)
 
 	for id, peer := range p.peers {
 		switch {

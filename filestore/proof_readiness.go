@@ -72,7 +72,8 @@ func (p *Proof) establishLocked() {
 		stale = stale || p.verdicts[id].code == verdictStale || !peer.staleSince.IsZero()
 	}
 
-	p.admitted, p.established = true, !stale && (confirmed || !p.passiveLocked())
+	p.admitted = true
+	p.established = !stale && (confirmed || !p.passiveLocked())
 }
 
 // awaitsPeerLocked reports whether a joining node must still wait for a peer's response or verdict,

@@ -236,25 +236,34 @@ func (p *Proof) duePeersLocked(alive []string) []string {
 			p.peers[id] = peer
 		}
 
-		// The backoff is retryInterval after the first failure, and doubles with each further one.
-		// While the probes are inconclusive, it stays short, so that the warning ends soon after
-		// the outage does.
-		interval, retains := p.cfg.Interval, p.cfg.Store.Capabilities().RetainsProbes
-		if !peer.shared {
-			interval = min(interval, maxRetryInterval, (retryInterval<<min(peer.failures, 8))/2)
-			if !peer.notShared && !retains {
-				interval = min(interval, outageInterval)
-			}
-		} else if retains {
-			interval = retainedInterval
-		}
-
+		interval := p.probeIntervalLocked(peer)
 		if peer.probeNow || time.Since(peer.lastProbe) >= interval {
 			peer.probeNow = false
 			due = append(due, id)
 		}
 	}
 	return due
+}
+
+// probeIntervalLocked returns the time from the last probe of a peer to the next.
+func (p *Proof) probeIntervalLocked(peer *peerState) time.Duration {
+	retains := p.cfg.Store.Capabilities().RetainsProbes
+	if peer.shared {
+		if retains {
+			return retainedInterval
+		}
+		return p.cfg.Interval
+	}
+
+	// The backoff is retryInterval after the first failure, and doubles with each further one.
+	interval := min(p.cfg.Interval, maxRetryInterval, (retryInterval<<min(peer.failures, 8))/2)
+
+	// While the probes are inconclusive, it stays short, so that the warning ends soon after the
+	// outage does.
+	if !peer.notShared && !retains {
+		interval = min(interval, outageInterval)
+	}
+	return interval
 }
 
 // newID returns 32 random hex digits.

@@ -88,7 +88,8 @@ func (r *reader) Read(b []byte) (int, error) {
 			return 0, err
 		}
 		if r.cut != nil {
-			r.cut, r.err = nil, r.resume(r.cut)
+			r.err = r.resume(r.cut)
+			r.cut = nil
 		}
 		if r.err != nil {
 			return 0, r.err
@@ -133,8 +134,11 @@ func (r *reader) resume(cause error) error {
 	}
 
 	failure := cause
-	// Each attempt first closes the failed body. replace returns false if Close has been called.
-	for r.attempts < resumeAttempts && time.Since(r.cutAt) < resumeTimeout && r.replace(failedBody{}) {
+	for r.attempts < resumeAttempts && time.Since(r.cutAt) < resumeTimeout {
+		// This closes the failed body. It returns false if Close has been called.
+		if !r.replace(failedBody{}) {
+			break
+		}
 		if err := backoff.Sleep(r.ctx, backoff.Delay(r.attempts, resumeBackoff, time.Second)); err != nil {
 			return err
 		}
@@ -258,7 +262,11 @@ func (r *reader) send(w io.Writer, limit int64) (sent int64, err error) {
 	sender, canSend := r.body.(transfer.Sender)
 
 	to, canReceive := w.(io.ReaderFrom)
-	for canSend && canReceive && r.cut == nil && sent < limit && r.pos < r.end && r.ctx.Err() == nil {
+	if !canSend || !canReceive {
+		return 0, nil
+	}
+
+	for r.cut == nil && sent < limit && r.pos < r.end && r.ctx.Err() == nil {
 		n, err := sender.Send(to, min(limit-sent, r.end-r.pos, sendChunk))
 		r.advance(n)
 		sent += n

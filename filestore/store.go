@@ -218,8 +218,12 @@ func (s *Store) checkStorage(ctx context.Context) error {
 		return ErrClosed
 	}
 
-	c, last := s.driver.Capabilities(), s.checked.Load()
-	if c.ReadOnly || (c.RetainsProbes && last != nil && time.Since(*last) < retainedInterval) {
+	caps := s.driver.Capabilities()
+	lastWrite := s.checked.Load()
+	if caps.ReadOnly {
+		return s.checkReadable(ctx)
+	}
+	if caps.RetainsProbes && lastWrite != nil && time.Since(*lastWrite) < retainedInterval {
 		return s.checkReadable(ctx)
 	}
 

@@ -128,8 +128,12 @@ var errReplaced = fmt.Errorf("%w: it was replaced during the append", filestore.
 
 // claimSpare makes the spare the staged file. Of concurrent callers, only one can rename it.
 func (st *staged) claimSpare() bool {
-	v, name := st.vol, newTempName()
-	if !v.keepsSpares() || v.root.Rename(sparePath(st.meta.Key, st.extends), name) != nil {
+	v := st.vol
+	name := newTempName()
+	if !v.keepsSpares() {
+		return false
+	}
+	if err := v.root.Rename(sparePath(st.meta.Key, st.extends), name); err != nil {
 		return false
 	}
 
@@ -149,8 +153,12 @@ func (st *staged) claimSpare() bool {
 // keepSpare keeps the file that the staged one extends as its spare, if the key still has that
 // file.
 func (st *staged) keepSpare() {
-	v, name := st.vol, sparePath(st.meta.Key, st.info)
-	if !v.keepsSpares() || st.extends.Size() < minSpare || v.root.Link(st.meta.Key, name) != nil {
+	v := st.vol
+	name := sparePath(st.meta.Key, st.info)
+	if !v.keepsSpares() || st.extends.Size() < minSpare {
+		return
+	}
+	if err := v.root.Link(st.meta.Key, name); err != nil {
 		return
 	}
 

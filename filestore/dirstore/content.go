@@ -120,7 +120,7 @@ func (c *fileReader) Send(w io.ReaderFrom, n int64) (int64, error) {
 		return 0, errors.ErrUnsupported
 	}
 	sent, err := w.ReadFrom(&io.LimitedReader{R: c.f, N: n})
-	c.pos = c.pos + sent
+	c.pos += sent
 	c.rest = nil
 	return sent, err
 }

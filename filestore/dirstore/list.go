@@ -125,8 +125,13 @@ func (w *walk) eachName(f *folder, fn func(name string, kind fs.FileMode) bool) 
 // wants reports whether a file or folder may have keys that belong to the listing.
 func (w *walk) wants(key string) bool {
 	isDir := strings.HasSuffix(key, "/")
-	return (strings.HasPrefix(key, w.prefix) || (isDir && strings.HasPrefix(w.prefix, key))) &&
-		(key > w.start || (isDir && w.flat && strings.HasPrefix(w.start, key)))
+	leadsToPrefix := isDir && strings.HasPrefix(w.prefix, key)
+	if !strings.HasPrefix(key, w.prefix) && !leadsToPrefix {
+		return false
+	}
+
+	// A folder that start is inside of sorts before it, but may have later keys.
+	return key > w.start || (isDir && w.flat && strings.HasPrefix(w.start, key))
 }
 
 // nextWindow opens a folder and reads the wanted names that follow last. It blocks.
@@ -241,9 +246,15 @@ func (w *walk) yieldFiles(f *folder, names []string) bool {
 			return false
 		}
 		switch r := results[i]; {
-		case errors.Is(r.err, fs.ErrNotExist):
-		case r.err != nil && !w.omit(f.dir+name, r.err), r.err == nil && !w.yield(r.object, nil):
-			return false
+		case errors.Is(r.err, fs.ErrNotExist): // It is not an object, or has just been deleted.
+		case r.err != nil:
+			if !w.omit(f.dir+name, r.err) {
+				return false
+			}
+		default:
+			if !w.yield(r.object, nil) {
+				return false
+			}
 		}
 	}
 	return true

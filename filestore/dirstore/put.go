@@ -140,7 +140,11 @@ const maxFreedLater = 16 << 20
 // function that closes both in the background. Freeing their blocks can take as long as the write
 // itself. Only one file at a time is handled this way.
 func (v *volume) freeLater(key string, old fs.FileInfo) (release func()) {
-	if v.top == nil || v.memory || !old.Mode().IsRegular() || old.Size() > maxFreedLater || v.freeing.Swap(true) {
+	onLocalDisk := v.top != nil && !v.memory
+	if !onLocalDisk || !old.Mode().IsRegular() || old.Size() > maxFreedLater {
+		return func() {}
+	}
+	if busy := v.freeing.Swap(true); busy {
 		return func() {}
 	}
 

@@ -62,9 +62,15 @@ func (d *driver) volume() (*volume, error) {
 
 	// An unchanged directory is opened again only if a call has marked it as suspect, and at most
 	// once in reopenInterval.
-	if unchanged && (age < reopenInterval || err != nil || !old.suspect.Swap(false)) {
-		old.checked.Store(int64(age))
-		return old, nil
+	if unchanged {
+		reopen := false
+		if age >= reopenInterval && err == nil {
+			reopen = old.suspect.Swap(false)
+		}
+		if !reopen {
+			old.checked.Store(int64(age))
+			return old, nil
+		}
 	}
 
 	// Until the directory is known to hold the same store, no call may read cached files.
@@ -83,8 +89,10 @@ func (d *driver) volume() (*volume, error) {
 
 	// The new volume is prepared if the old one was. If that fails for an unchanged directory, the
 	// earlier test of hard links still holds.
-	if old.links.Load() != linksUnknown && v.prepare() != nil && unchanged {
-		v.links.Store(old.links.Load())
+	if old.links.Load() != linksUnknown {
+		if err := v.prepare(); err != nil && unchanged {
+			v.links.Store(old.links.Load())
+		}
 	}
 
 	if !d.current.CompareAndSwap(old, v) { // A concurrent call was first.
@@ -119,7 +127,8 @@ func onVolume[T any](ctx context.Context, d *driver, grace time.Duration,
 			return result, err
 		}
 
-		if result, err = do(v); isBadMount(err) {
+		result, err = do(v)
+		if isBadMount(err) {
 			v.suspect.Store(true) // A new mount can have the device number of the old one.
 		}
 		return result, err

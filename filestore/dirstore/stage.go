@@ -191,7 +191,9 @@ func (st *staged) discard() {
 // removeUnplacedRecord removes the record of a failed write, unless the file may have got its name.
 func (v *volume) removeUnplacedRecord(key string, fi fs.FileInfo) {
 	now, err := v.root.Lstat(key)
-	if (err == nil && !os.SameFile(now, fi)) || (err != nil && errors.Is(v.absent(key, err), fs.ErrNotExist)) {
+	hasOtherFile := err == nil && !os.SameFile(now, fi)
+	hasNoFile := err != nil && errors.Is(v.absent(key, err), fs.ErrNotExist)
+	if hasOtherFile || hasNoFile {
 		_ = v.root.Remove(metaPath(key, fi))
 		_ = v.root.Remove(sparePath(key, fi))
 	}

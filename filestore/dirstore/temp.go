@@ -71,7 +71,8 @@ func (v *volume) maintain(ctx context.Context) {
 		_ = v.prepare() // The write itself reports a lasting fault.
 	}
 
-	last, now := v.swept.Load(), int64(time.Since(v.opened))
+	last := v.swept.Load()
+	now := int64(time.Since(v.opened))
 	if now-last > int64(sweepInterval) && v.swept.CompareAndSwap(last, now) {
 		v.sweep(ctx, staleSpare)
 	}

@@ -94,7 +94,8 @@ func (v *volume) prepare() error {
 	case err == nil || errors.Is(err, fs.ErrExist): // NFS may have sent the request twice.
 		_ = v.root.Remove(name + "-link")
 	case isRefusal(err):
-		links, publish = linksUnsupported, v.root.Rename
+		links = linksUnsupported
+		publish = v.root.Rename
 	default:
 		return nil
 	}

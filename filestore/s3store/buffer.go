@@ -55,7 +55,8 @@ func readFirst(r io.Reader, size, partSize int64) (b, sum []byte, err error) {
 	b = newBuffer(min(cmp.Or(size, firstBuffer), partSize) + 1)
 	for n := 0; ; {
 		m, ended, err := fill(r, b[n:])
-		switch n += m; {
+		n += m
+		switch {
 		case err != nil:
 			return nil, nil, err
 		case ended:

@@ -57,7 +57,9 @@ func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, e
 		return filestore.Object{}, err
 	}
 
-	o.Key, o.Version, o.Modified = to, strings.Trim(i.ETag, `"`), i.LastModified.Truncate(time.Second)
+	o.Key = to
+	o.Version = strings.Trim(i.ETag, `"`)
+	o.Modified = i.LastModified.Truncate(time.Second)
 	return o, nil
 }
 
@@ -116,20 +118,9 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		put.IfMatch = o.Version
 	}
 
-	// copySize is the size of the copied parts, and partSize that of the sent ones. Nothing has to
-	// be downloaded if the old content can be a single part: either the new content fits into a
-	// last part that is no larger, or the old content is smaller than partSize, and its size
-	// becomes that of all parts.
-	partSize, err := d.partSize(cmp.Or(put.Size, 2*o.Size))
+	copySize, partSize, err := d.appendPartSizes(o.Size, opts.Size, put.Size)
 	if err != nil {
 		return filestore.Object{}, err
-	}
-	copySize := partSize
-	if fitsOnePart := opts.Size != 0 && opts.Size <= min(partSize, o.Size); fitsOnePart && o.Size <= maxPart {
-		copySize = o.Size
-	} else if o.Size < partSize && put.Size <= o.Size*int64(d.cfg.maxParts) {
-		copySize = o.Size
-		partSize = o.Size
 	}
 
 	longer, err := d.multipart(ctx, key, put, nil, func(u *upload) (int64, []byte, error) {
@@ -164,6 +155,28 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 	return longer, err
 }
 
+// appendPartSizes returns the size of the parts that an Append copies, and of those that it sends.
+// It adds added bytes to old ones, which gives total bytes. added and total are 0 if unknown.
+func (d *driver) appendPartSizes(old, added, total int64) (copySize, partSize int64, err error) {
+	partSize, err = d.partSize(cmp.Or(total, 2*old))
+	if err != nil {
+		return 0, 0, err
+	}
+
+	// Nothing has to be downloaded if the old content can be a single part. It can if the new
+	// content fits into a last part that is no larger.
+	fitsOnePart := added != 0 && added <= min(partSize, old)
+	if fitsOnePart && old <= maxPart {
+		return old, partSize, nil
+	}
+
+	// It also can if it is smaller than a part, and its size will do for all parts.
+	if old < partSize && total <= old*int64(d.cfg.maxParts) {
+		return old, old, nil
+	}
+	return partSize, partSize, nil
+}
+
 // copyParts makes the first size bytes of an object the first parts of the upload. It returns
 // errors.ErrUnsupported if the server does not copy parts.
 func (u *upload) copyParts(ctx context.Context, from filestore.Object, size, partSize int64) error {
@@ -182,13 +195,21 @@ func (u *upload) copyParts(ctx context.Context, from filestore.Object, size, par
 	wg.Wait()
 
 	for _, err := range errs {
-		if isRefusal(err) || (err != nil && !u.d.canCopyParts.Load() && unlessServerError(err) == nil) {
+		switch {
+		case err == nil:
+		case u.d.cannotCopyParts(err):
 			return errors.ErrUnsupported
-		} else if err != nil {
+		default:
 			return u.d.translateError(ctx, err)
 		}
 	}
 	return nil
+}
+
+// cannotCopyParts reports whether the failure of an UploadPartCopy request shows that the server
+// does not offer it. Status 500 shows that only if no such request has ever succeeded.
+func (d *driver) cannotCopyParts(err error) bool {
+	return isRefusal(err) || (!d.canCopyParts.Load() && unlessServerError(err) == nil)
 }
 
 // copyPart copies a range of an object, or all of it if length is -1.

@@ -27,7 +27,10 @@ func (d *driver) Delete(ctx context.Context, key string) error {
 	}
 
 	// In a versioned bucket, each probe would otherwise leave a version and a delete marker.
-	for n := 0; n < maxProbeVersions && isOwn(key) && d.removeVersion(ctx, key, i.VersionID); n++ {
+	for n := 0; n < maxProbeVersions && isOwn(key); n++ {
+		if removed := d.removeVersion(ctx, key, i.VersionID); !removed {
+			break
+		}
 		if i, err = d.head(ctx, key); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}

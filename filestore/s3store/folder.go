@@ -37,7 +37,8 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 			// too, and one that the listing has just shown with its content.
 			for end := len(prefix); end < len(i.Key); end++ {
 				folder := i.Key[:end+1]
-				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || (folder == i.Key && i.Size > 0) {
+				listedWithContent := folder == i.Key && i.Size > 0
+				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || listedWithContent {
 					continue
 				}
 				if slices.Contains(objects, i.Key[:end]) { // This server lists the object and the keys below it.

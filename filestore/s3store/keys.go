@@ -87,7 +87,8 @@ func (k *keySource) Retrieve() (credentials.Value, error) {
 // RetrieveWithCredContext waits only if the keys have expired in the middle of a call.
 func (k *keySource) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
 	k.mu.Lock()
-	keys, usable := k.current, k.usableLocked()
+	keys := k.current
+	usable := k.usableLocked()
 	if k.state != keysTrusted {
 		k.startLocked()
 	}
@@ -112,7 +113,8 @@ func (k *keySource) usableLocked() bool {
 // expired or the server has rejected them.
 func (k *keySource) await(ctx context.Context) error {
 	k.mu.Lock()
-	usable, state := k.usableLocked(), k.state
+	usable := k.usableLocked()
+	state := k.state
 	var run *refresh
 	if !usable || state != keysTrusted {
 		run = k.startLocked()

@@ -72,7 +72,8 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 			case !isFolder(i), i.Size > 0 && delimiter == "": // The Store reports the final slash.
 				empty = false
 			case i.Size > 0:
-				show, omitted[o.Key] = false, errFolderContent
+				show = false
+				omitted[o.Key] = errFolderContent
 			case delimiter == "" || i.Key == stored:
 				show = false
 			default:

@@ -48,7 +48,7 @@ func (d *driver) partSize(size int64) (int64, error) {
 
 // putParts uploads content that is longer than one part. first holds a part and one more byte.
 func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
-	if f := d.server(); (opts.IfAbsent && !f.partsIfAbsent) || (opts.IfMatch != "" && !f.partsIfMatch) {
+	if d.server().ignoresOnParts(opts) {
 		return filestore.Object{}, fmt.Errorf("a condition on more than %d bytes: %w by this server",
 			d.cfg.PartSize, errors.ErrUnsupported)
 	}

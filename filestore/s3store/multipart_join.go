@@ -44,7 +44,7 @@ func (d *driver) JoinParts(ctx context.Context, key string, parts []filestore.Ob
 	if err := d.keys.await(ctx); err != nil {
 		return filestore.Object{}, err
 	}
-	if f := d.server(); (opts.IfAbsent && !f.partsIfAbsent) || (opts.IfMatch != "" && !f.partsIfMatch) {
+	if d.server().ignoresOnParts(opts) {
 		return filestore.Object{}, fmt.Errorf("a condition on joined parts: %w by this server", errors.ErrUnsupported)
 	}
 
@@ -122,7 +122,7 @@ func (u *upload) joinPart(ctx context.Context, from filestore.Object, number int
 		return part, fmt.Errorf("the part %q: %w", from.Key, statErr)
 	case statErr == nil && now.Version != from.Version:
 		return part, fmt.Errorf("%w: the part %q has been replaced", filestore.ErrCorrupt, from.Key)
-	case isRefusal(err), !d.canCopyParts.Load() && unlessServerError(err) == nil:
+	case d.cannotCopyParts(err):
 		return part, fmt.Errorf("copying a part: %w: %v", errors.ErrUnsupported, err)
 	}
 	return part, d.translateError(ctx, err)

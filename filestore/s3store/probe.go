@@ -42,6 +42,12 @@ type features struct {
 	hidesMissing                     bool // a missing key gets status 403
 }
 
+// ignoresOnParts reports whether opts has a condition that the server is not known to obey on a
+// multipart upload.
+func (f *features) ignoresOnParts(opts *filestore.PutOptions) bool {
+	return (opts.IfAbsent && !f.partsIfAbsent) || (opts.IfMatch != "" && !f.partsIfMatch)
+}
+
 // server returns what is known of the server now.
 func (d *driver) server() *features { return d.features.Load() }
 
@@ -76,7 +82,8 @@ func (d *driver) open(ctx context.Context) (err error) {
 
 	// Without a write, only the server's name shows how it lists. An unknown server could be
 	// SeaweedFS behind a proxy. The slower listing for SeaweedFS is correct on every server.
-	f.hidesBelow, f.foldsBackslash = name == "MinIO", strings.HasPrefix(name, "SeaweedFS")
+	f.hidesBelow = name == "MinIO"
+	f.foldsBackslash = strings.HasPrefix(name, "SeaweedFS")
 	f.literalBackslash = f.hidesBelow || name == "AmazonS3" || strings.EqualFold(name, "versitygw")
 	f.realFolders = !f.literalBackslash
 	f.unidentified = f.realFolders && !f.foldsBackslash
@@ -360,7 +367,8 @@ func (p *prober) tryNames(ctx context.Context) error {
 	// The server folds backslashes if it finds the object under a name that has one.
 	alias := d.key(path.Dir(p.key) + `\` + path.Base(p.key))
 	_, err := d.core.StatObject(ctx, d.cfg.Bucket, alias, minio.StatObjectOptions{})
-	p.foldsBackslash, p.literalBackslash = err == nil, errorCode(err) == "NoSuchKey"
+	p.foldsBackslash = err == nil
+	p.literalBackslash = errorCode(err) == "NoSuchKey"
 	if !p.literalBackslash && inconclusive(err) != nil {
 		return err
 	}

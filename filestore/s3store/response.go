@@ -94,16 +94,22 @@ func (t closeAfterRefusal) RoundTrip(r *http.Request) (*http.Response, error) {
 	res, err := t.next.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 
 	held := conn.Load()
-	if err != nil || res.StatusCode != http.StatusPreconditionFailed || res.ProtoMajor != 1 ||
-		res.Header.Get("Server") != "MinIO" || res.ContentLength <= 0 || held == nil {
+	if err != nil || !isMinIORefusal(res) || held == nil {
 		return res, err
 	}
 
 	// Reading the body would let another request take the connection.
-	_, _ = (*held).Close(), res.Body.Close()
+	_ = (*held).Close()
+	_ = res.Body.Close()
 	res.Body = io.NopCloser(strings.NewReader(preconditionFailed))
 	res.ContentLength = int64(len(preconditionFailed))
 	return res, nil
+}
+
+// isMinIORefusal reports whether res is MinIO's refusal of a condition, over HTTP/1 and with a body.
+func isMinIORefusal(res *http.Response) bool {
+	return res.StatusCode == http.StatusPreconditionFailed && res.ProtoMajor == 1 &&
+		res.Header.Get("Server") == "MinIO" && res.ContentLength > 0
 }
 
 // throttleBackoff is a RoundTripper that delays a throttled response, and with it the client's

@@ -41,7 +41,8 @@ func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	root := rootElement(body)
-	if root == "Error" || (lists && !strings.HasPrefix(root, "List")) || (writes && !hasETag(body)) {
+	lacksListing := lists && !strings.HasPrefix(root, "List")
+	if root == "Error" || lacksListing || (writes && !hasETag(body)) {
 		res.StatusCode = http.StatusInternalServerError
 		res.Status = "500 Internal Server Error"
 		if root != "Error" {

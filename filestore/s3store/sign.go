@@ -150,6 +150,10 @@ func (d *driver) linkClient(ctx context.Context) (*minio.Client, error) {
 func (c *Config) publicURL() (*url.URL, bool) {
 	endpoint := strings.ToLower(strings.TrimSuffix(c.PublicEndpoint, "/")) // as browsers send it
 	u, err := url.Parse(endpoint)
-	return u, err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
-		endpoint == u.Scheme+"://"+u.Host
+	if err != nil {
+		return u, false
+	}
+
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return u, isHTTP && u.Hostname() != "" && endpoint == u.Scheme+"://"+u.Host
 }

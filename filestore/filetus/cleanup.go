@@ -88,7 +88,8 @@ func (h *Handler) finishIdle(ctx context.Context, id string) error {
 	if err = cmp.Or(err, u.inferJoined(ctx)); err != nil {
 		return err
 	}
-	if !u.isContentOf(o) && (u.Phase == joined || (o != nil && o.Modified.After(u.savedAt))) {
+	writtenLater := o != nil && o.Modified.After(u.savedAt)
+	if !u.isContentOf(o) && (u.Phase == joined || writtenLater) {
 		return nil // The key has been written or deleted since, and that must stand.
 	}
 

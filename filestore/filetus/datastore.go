@@ -154,7 +154,7 @@ func (u *upload) GetInfo(ctx context.Context) (info tusd.FileInfo, err error) {
 
 	// A client that got the rejection in response to HEAD would upload the file again. It is asked
 	// for the last byte instead, and gets the rejection and its message in response to that.
-	if exchangeOf(ctx).isHead() && u.Rejection != nil && !u.Rejection.Sent && u.Size > 0 && isFinal(err) {
+	if exchangeOf(ctx).isHead() && u.hasUnsentRejection() && u.Size > 0 && isFinal(err) {
 		info.Offset--
 		return info, nil
 	}

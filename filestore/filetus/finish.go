@@ -45,9 +45,12 @@ func (u upload) finish(ctx context.Context) error {
 
 	err := u.complete(ctx)
 	// After a failure, the state is saved without its Finisher and with the steps that are done.
-	if err != nil && u.unconfirmed() && (u.Finisher != "" || u.step() != u.storedStep) {
-		u.Finisher = ""
-		_ = u.advance(ctx, u.state) // Otherwise the lease expires, and steps are repeated.
+	if err != nil && u.unconfirmed() {
+		hasUnsavedSteps := u.step() != u.storedStep
+		if u.Finisher != "" || hasUnsavedSteps {
+			u.Finisher = ""
+			_ = u.advance(ctx, u.state) // Otherwise the lease expires, and steps are repeated.
+		}
 	}
 	release()
 	if err != nil {
@@ -201,12 +204,18 @@ func (u *upload) join(ctx context.Context, opts *filestore.PutOptions, beforeCom
 	if err != nil {
 		return filestore.Object{}, err
 	}
-	opts.Size, opts.SHA256 = u.Size, sum.Sum(nil)
+	opts.Size = u.Size
+	opts.SHA256 = sum.Sum(nil)
 
 	if u.Layout.describes(parts) {
 		o, err := u.h.cfg.Store.JoinParts(ctx, u.Key, parts, opts, beforeCommit)
-		conditional := opts.IfAbsent || opts.IfMatch != "" // The caller tries again without it.
-		if !errors.Is(err, filestore.ErrCorrupt) && (conditional || !errors.Is(err, errors.ErrUnsupported)) {
+
+		// The parts are streamed after all if one has another version, so that their SHA-256
+		// decides, or if the storage cannot join them. If it may be a condition that the storage
+		// refuses, the caller first tries again without it.
+		conditional := opts.IfAbsent || opts.IfMatch != ""
+		cannotJoin := !conditional && errors.Is(err, errors.ErrUnsupported)
+		if !errors.Is(err, filestore.ErrCorrupt) && !cannotJoin {
 			return o, err
 		}
 	}

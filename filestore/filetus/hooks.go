@@ -51,7 +51,8 @@ func (u *upload) callOnComplete(ctx context.Context) error {
 		return nil
 	}
 
-	store, call := u.h.cfg.Store, u.h.partsDir(u.ID)+callPrefix+rand.Text()
+	store := u.h.cfg.Store
+	call := u.h.partsDir(u.ID) + callPrefix + rand.Text()
 	if _, err := store.WriteFile(ctx, call, nil, nil); err != nil {
 		return err
 	}

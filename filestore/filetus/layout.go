@@ -118,7 +118,8 @@ func (u *upload) addAligned(ctx context.Context, src io.Reader, announced int64,
 		kept.Reset()
 	}
 
-	end, hasTail := u.boundary(), int64(kept.Len()) == u.Offset-u.Layout.Offset
+	end := u.boundary()
+	hasTail := int64(kept.Len()) == u.Offset-u.Layout.Offset // kept holds the whole tail.
 	if u.h.customPartSize && u.h.cfg.PartSize < end-u.Offset {
 		end = u.Offset + u.h.cfg.PartSize
 	}
@@ -139,7 +140,8 @@ func (u *upload) addAligned(ctx context.Context, src io.Reader, announced int64,
 	}
 
 	// The part is added to the tail. If that has reached the boundary after all, it is merged.
-	switch next, err = u.addPart(ctx, u.state, src); {
+	next, err = u.addPart(ctx, u.state, src)
+	switch {
 	case err != nil:
 	case next.tail() > 0 && next.Offset == next.boundary():
 		return u.merge(ctx, next)

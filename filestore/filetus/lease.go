@@ -59,7 +59,9 @@ func (h *Handler) loadUnleased(ctx context.Context, id string) (*upload, error) 
 // holdLease renews the lease until release is called. It stops after a minute and a second for each
 // MiB, so that a hook that hangs on one node does not block the upload.
 func (u *upload) holdLease(ctx context.Context) (release func()) {
-	store, key, node := u.h.cfg.Store, u.h.leaseKey(u.ID), u.h.id
+	store := u.h.cfg.Store
+	key := u.h.leaseKey(u.ID)
+	node := u.h.id
 	renewing, stop := context.WithTimeout(ctx, time.Minute+time.Duration(u.Size>>20)*time.Second)
 	written := false
 	renew := func() {

@@ -87,8 +87,8 @@ func (u *upload) addPart(ctx context.Context, s state, src io.Reader) (state, er
 		return s, err
 	}
 
-	s.Offset = s.Offset + o.Size
-	s.Parts = s.Parts + 1
+	s.Offset += o.Size
+	s.Parts++
 	s.LastPart = name
 	s.HashState, err = sum.(encoding.BinaryMarshaler).MarshalBinary()
 	s.extendLayout(o)

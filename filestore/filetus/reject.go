@@ -71,7 +71,8 @@ func (u *upload) reject(ctx context.Context, cause error) error {
 
 	response, _ := errors.AsType[tusd.Error](cause)
 	next := u.state
-	next.Phase, next.Rejection = receiving, &rejection{
+	next.Phase = receiving
+	next.Rejection = &rejection{
 		Status:  response.HTTPResponse.StatusCode,
 		Code:    response.ErrorCode,
 		Message: response.Message,
@@ -102,7 +103,8 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 			return u.claim(ctx, o.Version)
 		}
 
-		if (!errors.Is(err, filestore.ErrPrecondition) && !errors.Is(err, fs.ErrExist)) || attempt == joinAttempts {
+		keyWasWritten := errors.Is(err, filestore.ErrPrecondition) || errors.Is(err, fs.ErrExist)
+		if !keyWasWritten || attempt == joinAttempts {
 			return err
 		}
 		if err := u.checkUnchanged(ctx); err != nil {
@@ -114,7 +116,8 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 // joinOver is a join that fails with ErrPrecondition or fs.ErrExist unless the key still holds old,
 // which may be nil. Without a conditional write, it compares just before the file is committed.
 func (u *upload) joinOver(ctx context.Context, old *filestore.Object) (filestore.Object, error) {
-	opts, can := u.attributes(), u.h.cfg.Store.Capabilities()
+	opts := u.attributes()
+	can := u.h.cfg.Store.Capabilities()
 	opts.IfAbsent = old == nil && can.IfAbsent
 	if old != nil && can.IfMatch {
 		opts.IfMatch = old.Version
@@ -137,8 +140,7 @@ func (u *upload) joinOver(ctx context.Context, old *filestore.Object) (filestore
 }
 
 // keepEarlier saves o, the file that the upload is about to replace, unless that is done already or
-// the upload has written o itself. A file with the upload's content and no claim is taken for the
-// work of a node that died, unless it is recent: it has appeared during or before the first join.
+// the upload has written o itself. recent is as for hasWritten.
 //
 // Each copy has a new name, because a slow node may be copying the upload's own file. The state
 // names the right one.
@@ -154,8 +156,11 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 	next.EarlierStamp = stamp(o)
 	if o != nil {
 		owner, err := u.h.owner(ctx, o)
-		if err != nil || (u.Prepared && (owner == u.ID || (owner == "" && !recent && u.isContentOf(o)))) {
+		if err != nil {
 			return err
+		}
+		if u.Prepared && u.hasWritten(o, owner, recent) {
+			return nil
 		}
 		next.Earlier = "earlier-" + rand.Text()
 		next.EarlierOwner = owner
@@ -172,6 +177,13 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 		return err
 	}
 	return u.advance(ctx, next)
+}
+
+// hasWritten reports whether o, which the upload owner has claimed, is this upload's own file. A
+// file with the upload's content and no claim is taken for the work of a node that died, unless it
+// is recent: it has appeared during or before the first join.
+func (u *upload) hasWritten(o *filestore.Object, owner string, recent bool) bool {
+	return owner == u.ID || (owner == "" && !recent && u.isContentOf(o))
 }
 
 // withdraw replaces the upload's file with the earlier one, or deletes it. It can be repeated.

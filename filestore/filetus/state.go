@@ -71,6 +71,9 @@ func (s *state) unconfirmed() bool {
 	return s.Offset == s.Size && s.Phase < completed && s.Rejection == nil
 }
 
+// hasUnsentRejection reports whether the upload is rejected and its client does not know that yet.
+func (s *state) hasUnsentRejection() bool { return s.Rejection != nil && !s.Rejection.Sent }
+
 // upload is one request's view of an upload. Some services allow only one write a second to a key,
 // so the state can be ahead of the stored one by the steps that another node can repeat or infer:
 // Validated and the phase joined. They are saved with the next write, or when finishing fails.
@@ -112,7 +115,8 @@ func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
 	if json.Unmarshal(b, &u.state) != nil {
 		return nil, errDamaged
 	}
-	u.ClientMetadata, u.storedStep = tusd.ParseMetadataHeader(u.Header), u.step()
+	u.ClientMetadata = tusd.ParseMetadataHeader(u.Header)
+	u.storedStep = u.step()
 	return u, nil
 }
 
@@ -147,7 +151,8 @@ func (u *upload) writeState(ctx context.Context, next state, opts *filestore.Put
 	next.Updated = time.Now()
 	reachesEnd := next.Offset == next.Size && (u.Offset != u.Size || u.Updated.IsZero())
 	if reachesEnd { // An upload's own key holds no earlier file. If it does, keepEarlier notices.
-		next.Finisher, next.Prepared = u.h.id, u.h.cfg.OnComplete != nil && u.hasOwnKey()
+		next.Finisher = u.h.id
+		next.Prepared = u.h.cfg.OnComplete != nil && u.hasOwnKey()
 	}
 
 	b, err := json.Marshal(next)
@@ -157,7 +162,8 @@ func (u *upload) writeState(ctx context.Context, next state, opts *filestore.Put
 
 	o, err := u.h.cfg.Store.WriteFile(ctx, u.h.stateKey(u.ID), b, opts)
 	if err == nil {
-		u.state, u.storedStep = next, next.step()
+		u.state = next
+		u.storedStep = next.step()
 		u.version = o.Version
 		u.savedAt = o.Modified
 		u.savedLastByte = reachesEnd

@@ -67,11 +67,21 @@ func (c *Config) check() error {
 		errs = append(errs, errors.New("Config.AccountKey and Credential are both set: use one"))
 	}
 
-	u, err := url.Parse(c.Endpoint)
-	if c.Endpoint != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "") {
+	if c.Endpoint != "" && !isEndpoint(c.Endpoint) {
 		errs = append(errs, errors.New("Config.Endpoint is not valid: give an HTTP or HTTPS URL without a query"))
 	}
 	return errors.Join(errs...)
+}
+
+// isEndpoint reports whether endpoint is an HTTP or HTTPS URL with a host and without a query.
+func isEndpoint(endpoint string) bool {
+	u, err := url.Parse(endpoint)
+	if err != nil {
+		return false
+	}
+
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.RawQuery == ""
 }
 
 // driver implements filestore.Driver for one container.

@@ -134,7 +134,9 @@ func (d *driver) Prune(ctx context.Context, dir string) error {
 		if err != nil || len(files) > 0 {
 			return translate(ctx, err)
 		}
-		all, token, more = append(all, markers...), next, value(next) != ""
+		all = append(all, markers...)
+		token = next
+		more = value(next) != ""
 	}
 
 	for _, name := range slices.Backward(all) {

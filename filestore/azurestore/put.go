@@ -85,8 +85,11 @@ type upload struct {
 func (u *upload) stage(ctx context.Context) error {
 	for {
 		ended, err := u.content.Next(&u.buf, blockSize)
-		if err != nil || (ended && (len(u.blocks) == 0 || u.buf.Len() == 0)) {
+		if err != nil {
 			return err
+		}
+		if ended && (len(u.blocks) == 0 || u.buf.Len() == 0) {
+			return nil // The content is smaller than a block, or all of it is staged.
 		}
 		if len(u.blocks) == blockblob.MaxBlocks {
 			return errTooLarge
@@ -112,7 +115,8 @@ func (u *upload) body() (io.ReadSeekCloser, blob.TransferValidationType) {
 
 // commit makes the content visible and completes o.
 func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *filestore.Object) error {
-	o.Size, o.SHA256 = u.content.Size, u.content.Sum()
+	o.Size = u.content.Size
+	o.SHA256 = u.content.Sum()
 	meta := metadata(opts, o.SHA256, u.id)
 
 	match := &blob.ModifiedAccessConditions{}
@@ -129,7 +133,8 @@ func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *file
 			HTTPHeaders:      headers(opts),
 			AccessConditions: conditions,
 		})
-		o.Version, o.Modified = version(r.ETag), value(r.LastModified)
+		o.Version = version(r.ETag)
+		o.Modified = value(r.LastModified)
 		return translate(ctx, err)
 	}
 
@@ -140,6 +145,7 @@ func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *file
 		AccessConditions:        conditions,
 		TransactionalValidation: check,
 	})
-	o.Version, o.Modified = version(r.ETag), value(r.LastModified)
+	o.Version = version(r.ETag)
+	o.Modified = value(r.LastModified)
 	return translate(ctx, err)
 }

@@ -46,7 +46,8 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	if err != nil {
 		return "", err
 	}
-	link.Path, link.RawQuery = link.Path+"/"+v.BlobName, query.Encode()
+	link.Path += "/" + v.BlobName
+	link.RawQuery = query.Encode()
 	return link.String(), nil
 }
 
@@ -88,7 +89,8 @@ func newDelegator(endpoint string, cfg *Config, opts service.ClientOptions) (*se
 type sendTo string
 
 func (host sendTo) Do(r *policy.Request) (*http.Response, error) {
-	r.Raw().URL.Host, r.Raw().Host = string(host), string(host)
+	r.Raw().URL.Host = string(host)
+	r.Raw().Host = string(host)
 	return r.Next()
 }
 

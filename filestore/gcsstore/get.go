@@ -86,7 +86,8 @@ func download(ctx context.Context, o *storage.ObjectHandle, offset, length int64
 	}
 
 	b.opened.Store(true)
-	if b.r.Attrs.Decompressed || b.r.Attrs.StartOffset != offset || (length > 0 && b.r.Remain() != length) {
+	otherRange := b.r.Attrs.StartOffset != offset || (length > 0 && b.r.Remain() != length)
+	if b.r.Attrs.Decompressed || otherRange {
 		b.Close()
 		return nil, errors.New("the response has other bytes than the stored ones that were asked for: " +
 			"check that no proxy changes it")

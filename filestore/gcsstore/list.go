@@ -53,7 +53,8 @@ func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string)
 			}
 
 			slices.SortFunc(held, func(a, b filestore.Object) int { return strings.Compare(a.Key, b.Key) })
-			for ; len(held) > 0 && (!more || lastObject == "" || held[0].Key <= lastObject); held = held[1:] {
+			yieldAll := !more || lastObject == ""
+			for ; len(held) > 0 && (yieldAll || held[0].Key <= lastObject); held = held[1:] {
 				if held[0].Key > last && !yield(held[0], nil) {
 					return
 				}

@@ -128,11 +128,13 @@ func serve(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Opti
 	res := &response{ResponseWriter: w, body: content, encoding: o.ContentEncoding, head: r.Method == http.MethodHead}
 	http.ServeContent(res, r, "", o.Modified, content)
 
-	if err := content.stop(); res.withheld {
+	err := content.stop()
+	if res.withheld {
 		clear(w.Header())
 		maps.Copy(w.Header(), before)
 		return err
-	} else if err != nil {
+	}
+	if err != nil {
 		logFailure(r, opts.Logger, err)
 		breakIfUnsized(w, r)
 	}

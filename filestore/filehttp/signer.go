@@ -84,7 +84,8 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 func (s *Signer) SignedURL(_ context.Context, key string, opts *filestore.SignOptions) (string, error) {
 	opts = cmp.Or(opts, &filestore.SignOptions{})
 	method := cmp.Or(opts.Method, http.MethodGet)
-	if (method != http.MethodGet && method != http.MethodPut) || opts.TTL < 0 || opts.Size < 0 {
+	knownMethod := method == http.MethodGet || method == http.MethodPut
+	if !knownMethod || opts.TTL < 0 || opts.Size < 0 {
 		return "", fmt.Errorf("filehttp: SignOptions has Method %q, TTL %s and Size %d: "+
 			"use GET or PUT and no negative value", method, opts.TTL, opts.Size)
 	}

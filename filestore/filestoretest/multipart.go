@@ -16,7 +16,8 @@ import (
 
 // multipart runs in a view of an observed store, so it also covers those wrappers.
 func multipart(t *testing.T, whole *filestore.Store) {
-	ctx, limits := t.Context(), whole.PartLimits()
+	ctx := t.Context()
+	limits := whole.PartLimits()
 	s, err := filestore.Observe(whole, func(filestore.Operation) {}).Sub("view")
 	require.NoError(t, err)
 	require.Equal(t, limits, s.PartLimits())
@@ -27,7 +28,8 @@ func multipart(t *testing.T, whole *filestore.Store) {
 		b := bytes.Repeat([]byte{'a' + byte(i)}, int(size))
 		o, err := s.WriteFile(ctx, fmt.Sprint("parts/ä +%", 9-i), b, &filestore.PutOptions{ContentType: "a/part"})
 		require.NoError(t, err)
-		parts, content = append(parts, o), append(content, b...)
+		parts = append(parts, o)
+		content = append(content, b...)
 	}
 	old := put(t, s, "file", "old")
 
@@ -52,7 +54,8 @@ func multipart(t *testing.T, whole *filestore.Store) {
 
 // failedJoins checks the errors of joins that must store nothing.
 func failedJoins(t *testing.T, s *filestore.Store, parts []filestore.Object) {
-	ctx, last := t.Context(), parts[2:]
+	ctx := t.Context()
+	last := parts[2:]
 	join := func(opts *filestore.PutOptions, parts ...filestore.Object) error {
 		_, err := s.JoinParts(ctx, "file", parts, opts, nil)
 		return err
@@ -83,7 +86,8 @@ func failedJoins(t *testing.T, s *filestore.Store, parts []filestore.Object) {
 
 // joins checks the content and attributes of a joined object, and when beforeCommit is called.
 func joins(t *testing.T, s *filestore.Store, parts []filestore.Object, content []byte, old filestore.Object) {
-	ctx, sum := t.Context(), sha256.Sum256(content)
+	ctx := t.Context()
+	sum := sha256.Sum256(content)
 	calls := 0
 	opts := &filestore.PutOptions{SHA256: sum[:], ContentType: "a/b", Metadata: map[string]string{"by": "änn"}}
 	if s.Capabilities().Headers {

@@ -363,7 +363,8 @@ func (m *Mirror) Stats() Stats {
 	defer m.mu.Unlock()
 
 	s := m.stats
-	s.Extensions, s.Failed = len(m.local), len(m.failed)
+	s.Extensions = len(m.local)
+	s.Failed = len(m.failed)
 	for _, e := range m.local {
 		if e.Enabled {
 			s.Enabled++

@@ -119,11 +119,11 @@ func (u *unpacker) unpackEntry(ctx context.Context, h *tar.Header, r io.Reader) 
 	if why := badName(name); why != "" {
 		return bad(why)
 	}
-	if lower := strings.ToLower(name); u.seen[lower] && h.Typeflag == tar.TypeReg {
+	lower := strings.ToLower(name)
+	if u.seen[lower] && h.Typeflag == tar.TypeReg {
 		return bad("it comes twice")
-	} else {
-		u.seen[lower] = true
 	}
+	u.seen[lower] = true
 
 	if h.Typeflag == tar.TypeDir {
 		return u.mkdir(name)

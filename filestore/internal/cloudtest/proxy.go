@@ -20,7 +20,8 @@ type Proxy struct {
 // NewProxy returns a Proxy for the emulator at host:port.
 func NewProxy(addr string) *Proxy {
 	p := &Proxy{ReverseProxy: *httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})}
-	p.Transport, p.ErrorLog = &http.Transport{DisableCompression: true}, log.New(io.Discard, "", 0)
+	p.Transport = &http.Transport{DisableCompression: true}
+	p.ErrorLog = log.New(io.Discard, "", 0)
 	p.FlushInterval = -1
 	p.ModifyResponse = func(r *http.Response) error {
 		if hook := p.hook.Load(); hook != nil {

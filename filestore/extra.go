@@ -14,9 +14,9 @@ import (
 // CopyOptions.Delete it also returns their keys, or an error if deleting them is not safe.
 func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 	byFingerprint := map[fingerprint][]string{}
-
 	next, stop := iter.Pull2(c.list(ctx))
 	defer stop()
+
 	source := Object{}
 	more := true
 	var kept, listed int64 // objects of the source: those that the target has too, and all so far

@@ -101,6 +101,8 @@ func (f *File) Read(b []byte) (int, error) {
 		if err := f.prepare(f.pos, length); err != nil {
 			return 0, err
 		}
+
+		// The next request is larger, up to about the size of the object.
 		f.window = min(length, f.o.Size/windowGrowth+1) * windowGrowth
 	}
 

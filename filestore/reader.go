@@ -260,7 +260,6 @@ func (r *reader) writeTo(w io.Writer, limit int64) (int64, error) {
 // send writes as many of limit bytes to w as the driver can send without Read.
 func (r *reader) send(w io.Writer, limit int64) (sent int64, err error) {
 	sender, canSend := r.body.(transfer.Sender)
-
 	to, canReceive := w.(io.ReaderFrom)
 	if !canSend || !canReceive {
 		return 0, nil

@@ -116,7 +116,8 @@ func serve(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Opti
 	o := f.Object()
 	before := w.Header().Clone()
 
-	// A request whose ranges are not served gets the whole object.
+	// A request with too many ranges gets the whole object. So does one with several ranges of an
+	// encoded object, because Content-Encoding would apply to the multipart body as a whole.
 	ranges := strings.Count(r.Header.Get("Range"), ",") + 1
 	if ranges > maxRanges || (ranges > 1 && o.ContentEncoding != "") {
 		r = r.Clone(r.Context())

@@ -92,6 +92,7 @@ func (c *Config) complete() (*url.URL, error) {
 		errs = append(errs, fmt.Errorf("filetus: Config."+format, args...))
 	}
 
+	// The default PartSize grows, up to 64 MiB, so that the largest file takes half of maxParts.
 	minPart := max(c.MaxSize, 0)/(maxParts/2) + 1
 	c.Prefix = cmp.Or(strings.TrimSuffix(c.Prefix, "/"), "tus")
 	c.PartSize = cmp.Or(c.PartSize, max(4<<20, min(minPart, 64<<20)))

@@ -156,7 +156,8 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 }
 
 // appendPartSizes returns the size of the parts that an Append copies, and of those that it sends.
-// It adds added bytes to old ones, which gives total bytes. added and total are 0 if unknown.
+// old, added and total are the sizes of the old content, the new content and the result. The last
+// two are 0 if unknown.
 func (d *driver) appendPartSizes(old, added, total int64) (copySize, partSize int64, err error) {
 	partSize, err = d.partSize(cmp.Or(total, 2*old))
 	if err != nil {

@@ -337,6 +337,8 @@ func (p *prober) tryParts(ctx context.Context) error {
 			return inconclusive(err)
 		}
 		defer u.abort(ctx)
+
+		// The first upload also tests UploadPartCopy. That part is left out of the completion.
 		if opts.IfAbsent {
 			from := filestore.Object{Key: p.key, Version: p.etag}
 			if _, err := u.copyPart(ctx, from, 2, 0, -1); unlessServerError(err) != nil {

@@ -106,7 +106,8 @@ func (t closeAfterRefusal) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-// isMinIORefusal reports whether res is MinIO's refusal of a condition, over HTTP/1 and with a body.
+// isMinIORefusal reports whether res is MinIO's refusal of a condition, over HTTP/1 and with a
+// body.
 func isMinIORefusal(res *http.Response) bool {
 	return res.StatusCode == http.StatusPreconditionFailed && res.ProtoMajor == 1 &&
 		res.Header.Get("Server") == "MinIO" && res.ContentLength > 0

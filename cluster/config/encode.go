@@ -9,12 +9,6 @@ import (
 	"strings"
 )
 
-// These placeholders replace a secret in hashes and wherever values are shown.
-const (
-	secretSet   = "(secret)"
-	secretUnset = "(no secret)"
-)
-
 // marshal encodes v as JSON without HTML escapes or a final newline. If that fails, the result is
 // the error's text as a JSON string.
 func marshal(v any) json.RawMessage {
@@ -42,105 +36,6 @@ func tree(raw json.RawMessage) any {
 	return v
 }
 
-// masked returns the value v of the setting as a tree, with placeholders for its secrets.
-func (s *setting) masked(v reflect.Value) any {
-	if s.secret {
-		return secretPlaceholder(v)
-	}
-
-	raw := marshal(v.Interface())
-	if !s.hasSecret {
-		return tree(raw)
-	}
-	return mask(tree(raw), s.typ)
-}
-
-func secretPlaceholder(v reflect.Value) string {
-	switch v.Kind() {
-	case reflect.Slice, reflect.Map:
-		if v.Len() == 0 {
-			return secretUnset
-		}
-	default:
-		if v.IsZero() {
-			return secretUnset
-		}
-	}
-	return secretSet
-}
-
-// mask replaces the fields tagged secret in v, which is the tree of a value of type t.
-func mask(v any, t reflect.Type) any {
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-
-	switch x := v.(type) {
-	case []any:
-		if t.Kind() == reflect.Slice || t.Kind() == reflect.Array {
-			for i := range x {
-				x[i] = mask(x[i], t.Elem())
-			}
-		}
-	case map[string]any:
-		switch t.Kind() {
-		case reflect.Map:
-			for k := range x {
-				x[k] = mask(x[k], t.Elem())
-			}
-		case reflect.Struct:
-			maskStruct(x, t)
-		}
-	}
-	return v
-}
-
-// maskStruct is mask for the object x, which is the tree of a struct of type t.
-func maskStruct(x map[string]any, t reflect.Type) {
-	for f := range t.Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous && name == "" && isGroup(f.Type) {
-			maskStruct(x, f.Type)
-			continue
-		}
-
-		if name == "" {
-			name = f.Name
-		}
-		value, ok := x[name]
-		if !ok {
-			continue
-		}
-
-		if m, _ := (tagOptions{}).with(f.Tag.Get("nines"), ""); m.secret {
-			x[name] = secretSet
-			if isEmpty(value) {
-				x[name] = secretUnset
-			}
-			continue
-		}
-		x[name] = mask(value, f.Type)
-	}
-}
-
-func isEmpty(v any) bool {
-	switch v := v.(type) {
-	case nil:
-		return true
-	case string:
-		return v == ""
-	case bool:
-		return !v
-	case json.Number:
-		return v == "0"
-	case []any:
-		return len(v) == 0
-	case map[string]any:
-		return len(v) == 0
-	}
-	return false
-}
-
 // fingerprint is the form in which nodes compare their effective values.
 type fingerprint struct {
 	hash     string            // the hexadecimal hash of all shared settings
@@ -164,7 +59,7 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 			section = map[string]any{}
 			all[s.section] = section
 		}
-		section[s.name] = s.masked(s.of(v))
+		section[s.name] = s.hashable(s.of(v))
 
 		if s.hasSecret {
 			if hidden[s.section] == nil {

@@ -45,6 +45,7 @@ type setting struct {
 	typ     reflect.Type
 	tagOptions
 	hasSecret bool // the setting, or a field inside it, is secret
+	needsMask bool // the same, but also for the fields of an unexported embedded struct
 }
 
 // tagOptions are the options of a `nines` struct tag. Nested fields inherit them.
@@ -132,6 +133,7 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 		}
 
 		s := &setting{name: full, section: in, index: at, typ: f.Type, tagOptions: m, hasSecret: m.secret || containsSecret(f.Type, nil)}
+		s.needsMask = s.hasSecret || encodesSecret(f.Type, nil)
 		if prefix != "" {
 			s.env = prefix + strings.ToUpper(strings.ReplaceAll(full, ".", "_"))
 			if other := sc.byEnv[s.env]; other != nil {

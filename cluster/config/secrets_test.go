@@ -3,7 +3,10 @@ package config_test
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster/config"
 )
 
 func TestSecretsHaveTheWholePassword(t *testing.T) {
@@ -24,4 +27,61 @@ func TestSecretsWithoutAPasswordAreNotSplit(t *testing.T) {
 	for _, secret := range []string{"Kq7Zr2vWKq7Zr2vW==", "Kq7keyZr2vW=", "host=db user=app", "two words"} {
 		require.Equal(t, []string{secret}, open(t, "", "APP_SQLSETTINGS_DATASOURCE="+secret).Secrets())
 	}
+}
+
+type Login struct {
+	Password string `nines:"secret"`
+}
+
+type hiddenLogin struct {
+	Password string `nines:"secret"`
+}
+
+type Token struct{ Text string }
+
+type Chain struct {
+	*Chain
+	Login
+}
+
+type embedding struct {
+	Servers struct {
+		Value   []struct{ Login }
+		Pointer []struct{ *Login }
+		Private map[string]struct{ hiddenLogin }
+		Tagged  []struct {
+			Token `nines:"secret"`
+		}
+		Cycle []Chain
+	}
+}
+
+func openEmbedding(t *testing.T) *config.Store[embedding] {
+	s, err := config.Open(t.Context(), config.Config[embedding]{Logger: quiet, Path: path(t, `{"Servers": {
+		"Value": [{"Password": "pw-value"}],
+		"Pointer": [{"Password": "pw-pointer"}],
+		"Private": {"a": {"Password": "pw-private"}},
+		"Tagged": [{"Text": "pw-tagged"}],
+		"Cycle": [{"Password": "pw-cycle"}]}}`)})
+	require.NoError(t, err)
+	return s
+}
+
+func TestSecretsOfEmbeddedStructsAreMasked(t *testing.T) {
+	settings := openEmbedding(t).Settings()
+	require.Len(t, settings, 5)
+	for _, s := range settings {
+		assert.Contains(t, s.Value, `"(secret)"`, s.Name)
+		assert.NotContains(t, s.Value, "pw-", s.Name)
+	}
+}
+
+func TestSecretsOfEmbeddedStructsAreListed(t *testing.T) {
+	want := []string{"pw-cycle", "pw-pointer", "pw-private", "pw-tagged", "pw-value"}
+	require.Equal(t, want, openEmbedding(t).Secrets())
+}
+
+// Nodes of 0.1.6 compute this hash, and would report any other as a different configuration.
+func TestHashOfEmbeddedStructsIsStable(t *testing.T) {
+	require.Equal(t, "5e97db4673e86bcc573d768e6199ae6b42415c5dd565dd5b10379da655e0bfb8", openEmbedding(t).Hash())
 }

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,7 +80,7 @@ func (s *Store[T]) Secrets() []string {
 	v := reflect.ValueOf(s.current.Load().values).Elem()
 	var found []string
 	for _, set := range s.schema.settings {
-		if set.hasSecret {
+		if set.needsMask {
 			found = secretsIn(found, tree(marshal(set.of(v).Interface())), set.typ, set.secret)
 		}
 	}
@@ -133,11 +132,9 @@ func secretsIn(found []string, v any, t reflect.Type, secret bool) []string {
 			case reflect.Map:
 				found = secretsIn(found, e, t.Elem(), secret)
 			case reflect.Struct:
-				for f := range t.Fields() {
-					as, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-					if name == cmp.Or(as, f.Name) {
-						m, _ := (tagOptions{secret: secret}).with(f.Tag.Get("nines"), "")
-						found = secretsIn(found, e, f.Type, m.secret)
+				for _, f := range jsonFields(t) {
+					if f.name == name {
+						found = secretsIn(found, e, f.typ, secret || f.secret)
 					}
 				}
 			}

@@ -42,7 +42,8 @@ package config
 //	nesting.go      the limit on the depth of JSON
 //	normalize.go    durations and repeated keys within one value
 //	decode.go       from the text of a file to a document
-//	encode.go       from a document to text; masks and fingerprints
+//	encode.go       from a document to text; fingerprints
+//	mask.go         placeholders for the secrets in a value
 //	env.go          environment variables, and the files that they name
 //	servicelink.go  the variables that Kubernetes sets
 //	file.go         reading files, and replacing them safely

@@ -29,7 +29,7 @@ type SourceStats struct {
 	Role      string        // master, replica, search replica; for SQLite also "reads of the master"
 	Address   string        // the data source without its password
 	Server    string        // host:port/database if known, else Address; meant for labels
-	Healthy   bool          // in rotation; for the master, its last probe succeeded
+	Healthy   bool          // in rotation; for the master, its last probe succeeded and the Router is open
 	Standby   bool          // it was a replica or read-only at the last probe
 	Lagging   bool          // out of rotation only because of its lag
 	Share     int           // its share of reads in eighths, which grows after an outage
@@ -66,6 +66,9 @@ func (r *Router) Stats() Stats {
 
 	for _, s := range t.sources() {
 		st.Sources = append(st.Sources, s.stats())
+	}
+	if t.closed {
+		st.Sources[0].Healthy = false // The master is no longer probed, and takes no writes.
 	}
 
 	r.drainMu.Lock()

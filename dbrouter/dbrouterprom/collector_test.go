@@ -108,6 +108,17 @@ func testEvents(t *testing.T) {
 	require.NotContains(t, promtest.Scrape(t, r), `nines_dbrouter_source_failed_total{role="replica",source="server1:5432/test"} 0`+"\n", "counts outlive the pools")
 }
 
+func TestClosedRouterIsNotReady(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		_, router := start(t, 1)
+		r := registry(t, router, nil)
+		require.Contains(t, promtest.Scrape(t, r), "nines_dbrouter_ready 1\n")
+
+		require.NoError(t, router.Close())
+		require.Contains(t, promtest.Scrape(t, r), "nines_dbrouter_ready 0\n")
+	})
+}
+
 func TestScrapesBesideEverything(t *testing.T) {
 	_, router := start(t, 2)
 	r := registry(t, router, nil)

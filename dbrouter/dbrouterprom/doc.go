@@ -18,7 +18,7 @@
 //
 // # Failures
 //
-//	the Router is closed                  the last values; ready is 0
+//	the Router is closed                  the last values; ready and the master's source_up are 0
 //	two collectors with the same labels   the second Register fails: give each Router labels of its own
 //	the master moves (FollowMaster)       the series of its old role end, those of its new role begin
 //
@@ -28,5 +28,5 @@
 //
 // # Limits
 //
-// 11 series, and 17 for each data source.
+// 10 series, and up to 16 for each data source.
 package dbrouterprom

@@ -110,8 +110,9 @@ func (d *deviceCursor) read(ctx context.Context) error {
 
 // claim stores the subscription's first cursor in place of that of an ended connection.
 func (d *deviceCursor) claim(ctx context.Context, at string) error {
+	// Subscribe has not returned, so nothing calls ack and d.mu is not needed.
 	d.acked = at
-	d.saved = at // Subscribe has not returned, so nothing calls ack.
+	d.saved = at
 	return d.update(ctx, func(r *deviceRecord) { r.claim(d.connID, at, d.ended, time.Now()) })
 }
 

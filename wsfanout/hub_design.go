@@ -24,13 +24,15 @@ package wsfanout
 //
 // Three services work beside the topics. Revocations travel ahead of any later message on each link,
 // and a node that may have missed some holds its connections until it has checked them. Commands act
-// on the connections of any node. Presence is tracked at each topic's leader. All three use the
-// links between the hubs, or the bus (internal/bus), which runs through the Broker.
+// on the connections of any node. Presence is tracked at each topic's leader or, with a Broker, at a
+// hub that is chosen by hashing. All three use the links between the hubs, or the bus
+// (internal/bus), which runs through the Broker.
 //
 // # Locks
 //
 // Two locks are divided into shards, so that the messages of different topics need no common lock.
-// The path of an ordinary message takes one shard of each, one after the other. Everything else takes
+// The path of an ordinary message takes one shard of each, one after the other. A read of a topic's
+// ring and a response of the Broker also take only one shard of the protocol. Most other work takes
 // all shards: of delivery through Delivery.WithLock ("all of delivery locked"), and of the protocol
 // through protocol.input or protocol.mu ("the protocol lock"). The lock order is:
 //
@@ -39,7 +41,9 @@ package wsfanout
 //  3. the mutex of each protocol shard, by index
 //  4. the locks of queues, links, connections and sockets
 //
-// Nothing blocks and no application code runs under any of them.
+// Nothing blocks and no callback of the application runs under any of them. The Transport's view of
+// the members, such as Alive and Fate, is read under the protocol lock. callQueue.replying is not one
+// of these locks: a call holds it while it waits for room in its socket.
 //
 // Delivery comes first, so it may call the protocol, but the protocol may not run delivery. It only
 // enqueues events, which the same goroutine delivers after it has released the protocol lock.

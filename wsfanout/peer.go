@@ -38,7 +38,7 @@ func (p *peer) ended() bool { return p.left || p.stopped }
 func (p *peer) hubIsRunning() bool { return p.runsHub && !p.ended() }
 
 // applyStatusLocked records the state that a control reports for its sender. It returns true if
-// that may have changed the view.
+// that may have changed the view. It requires the protocol lock.
 func (p *peer) applyStatusLocked(c *control) (changed bool) {
 	if (c.Hello != 0 || c.Ack != 0) && p.joining != c.Joining {
 		p.joining = c.Joining

@@ -47,6 +47,7 @@ func (h *Hub) Run(ctx context.Context) error {
 		stopNotify = h.cfg.Transport.Notify(changed)
 	}
 
+	// If the hub stops or fails before it has started, only the cleanup at the end remains.
 	begun, err := h.proto.startEngine(ctx, changed)
 	if begun && h.startBus(ctx) {
 		close(h.proto.ready)
@@ -174,8 +175,8 @@ func (h *Hub) followLatency() (changed bool) {
 	}
 	hello := h.cfg.timeouts.hello + 2*node.Slack()
 	t := h.proto.peers.timeouts
-	changed = hello != t.hello
-	if changed { // only this goroutine writes it
+	changed = hello != t.hello // Only this goroutine writes t.hello, so it reads it without the lock.
+	if changed {
 		h.proto.mu.Lock()
 		defer h.proto.mu.Unlock()
 		t.hello = hello

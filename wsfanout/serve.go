@@ -157,7 +157,7 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 	if !h.cfg.NoRequestValues {
 		ctx, obstacle = reqctx.Detach(r.Context())
 	}
-	if ctx == nil {
+	if ctx == nil { // Detach has met a value that may not outlive the request.
 		if !h.loggedHeldRequest.Swap(true) {
 			h.log.Info("requests stay open as long as their sockets, because a context value may be pooled",
 				"type", obstacle, "remedy", "if callbacks need no request values, set Config.NoRequestValues")

@@ -124,7 +124,8 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 	}
 }
 
-// abandonLocked forgets a call whose caller has given up, and cancels it at the hub if that has it.
+// abandonLocked handles a call whose caller has given up. It forgets the call, and cancels it if the
+// hub has queued it. A queued call that cannot be canceled stays pending.
 func (s *session) abandonLocked(call *call) {
 	queued := call.cost > 0 && s.hubTakesPings()
 	if queued && !call.cancelable {

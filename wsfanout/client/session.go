@@ -62,6 +62,8 @@ func (s *session) hubTakesPings() bool { return s.limits != nil && s.limits.Queu
 // connect runs one session and returns why it ended.
 func (c *Client) connect(ctx context.Context, s *session) (err error) {
 	ctx, s.end = context.WithCancelCause(ctx)
+
+	// One timer limits the dial, and then each read; see watchdog.
 	silence := time.AfterFunc(dialTimeout, func() { s.end(errSilence) })
 	s.watchdog.timer = silence
 

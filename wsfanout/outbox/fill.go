@@ -89,7 +89,8 @@ func (o *Outbox) fill(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message
 		return nil, err
 	}
 
-	// The shared reading began earlier than this client's gap, so the loop below drops the rest.
+	// The shared reading has the rows from the start of the second. Move the bound to this client's
+	// own time, so that the loop below leaves out the earlier rows.
 	if gap.After == "" {
 		missed.since += gap.Since.Sub(common.Since).Microseconds()
 	}

@@ -39,8 +39,8 @@ func newPass(o *Outbox, topics []string) *relayPass {
 
 // run relays batches until no row is pending.
 func (p *relayPass) run(ctx context.Context) error {
-	// The first pass of a process tries the rows that were too large for other hubs, since this hub
-	// may have a higher limit.
+	// Once in each process, try the rows that were too large for other hubs, since this hub may have
+	// a higher limit.
 	if !p.o.retried.Swap(true) {
 		limited, cancel := context.WithTimeout(ctx, p.o.timeouts.step)
 		p.o.retried.Store(p.o.table.retryTooLarge(limited) == nil)

@@ -98,8 +98,8 @@ func (s *sharedReads) finish(key gapKey, r *gapRead) {
 	defer s.mu.Unlock()
 	close(r.done)
 
-	// X
-	// X
+	// A result stays good only while the end of the log is the same, so that end must be known. An
+	// unfilled gap is a result too, but after any other error the next caller reads again.
 	failed := r.err != nil && !errors.Is(r.err, wsfanout.ErrUnfilled)
 	if key.end.IsZero() || failed || s.bytes+size > maxSharedBytes {
 		delete(s.reads, key)

@@ -45,7 +45,7 @@ func (r request) connect() {
 		again = r.session.conn != nil
 		r.session.conn = r.conn
 	})
-	if again {
+	if again { // A connection may send only one connect command.
 		r.malformed()
 		return
 	}
@@ -72,7 +72,7 @@ func (r request) connect() {
 	}
 
 	// Send the reply with the withheld results. A channel that has missed something meanwhile then
-	// subscribes again from its position.
+	// subscribes again from its position. The action runs during Send, with the session's mutex held.
 	requests = nil
 	refreshes := connect.Token != "" && r.conn.Refreshes()
 	r.conn.Send(r.ctx, action(func() *sock.Frame {

@@ -98,8 +98,9 @@ func (m *members) update(ctx context.Context, failed []string) error {
 
 	known := m.current.Load()
 	lost := stored.Version < known.Version
-	// The broker has lost the list. A hub that has joined since the loss adds itself again.
 	if lost {
+		// Restore the list from this hub's copy. A hub that has joined since the loss adds itself
+		// again.
 		stored = *known
 	}
 
@@ -122,7 +123,8 @@ func (m *members) update(ctx context.Context, failed []string) error {
 		log.Newest++
 	}
 
-	// Lists that went unread with the previous store count as a change.
+	// Lists that went unread with the previous store count as a change, because they may have named
+	// other hubs. current is then replaced even by an equal list, which fails a roll call.
 	newStore := lineage.Reported && log.ID != m.store
 	unread := newStore && (lineage.Previous != m.store || lineage.Newest > m.newest)
 	m.store = log.ID

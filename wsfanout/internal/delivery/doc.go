@@ -24,8 +24,9 @@
 //   - A topic is large if it has more than batchSize subscribers. A batch is the delivery of one of
 //     its events to some of them.
 //   - A client is paused while the hub withholds its messages; see [Client.Paused].
-//   - A subscriber that is behind is slow if its client has held up a write. It is in replay if the
-//     hub has put it behind, by a resume, a fill or a pause, and does not then become slow.
+//   - A subscriber is in replay if the hub has put it behind, by a resume, a fill or a pause.
+//   - A subscriber that is behind becomes slow if its client holds up a write, unless it is in replay
+//     or its policy is Resume; see detectSlowLocked.
 //   - A gap is a range of records that a subscriber does not get from the ring. A fill is the
 //     messages that the application's FillGap supplies for it. They follow the report of the gap.
 //   - A page is a run of records from the outbox that directly follow a position. It prevents a gap.
@@ -46,6 +47,12 @@
 //
 // The locks are taken in this order: Delivery.exec, the exec of each Shard by index, the protocol's
 // locks, and last Delivery.stepsMu or Shard.mu, which guard only the queues.
+//
+// # Subscribing
+//
+// Every subscription begins in [Delivery.AttachLocked], whether a client, the server or
+// Hub.Subscribe requests it. Its only refusal is for the client's limit of topics. A [Topic] keeps
+// the [Options] that came with its first subscriber, until its last one has left.
 //
 // # The path of a message
 //

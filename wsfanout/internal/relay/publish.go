@@ -103,7 +103,7 @@ func (n *Node) Cancel(h home.Handle) {
 	}
 }
 
-// finishHead removes the first publish from the queue and outputs a as its Ack, unless it was
+// finishHead removes the first publish from the queue and outputs ack for it, unless it was
 // canceled.
 func (w *writer) finishHead(s *Shard, ack home.Ack) {
 	pub := w.queue[0]

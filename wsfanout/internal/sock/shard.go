@@ -119,9 +119,10 @@ func (h *shard) run(ctx context.Context) {
 			continue
 		}
 
+		// Do not keep the memory of one large burst.
 		if cap(h.scratch) > 1<<20 {
 			h.scratch = nil
-			h.joined = nil // do not keep the memory of one large burst
+			h.joined = nil
 		}
 
 		select {

@@ -243,7 +243,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 
 	backoff := firstRetry
 	for ctx.Err() == nil {
-		if err := m.sync(ctx); err != nil {
+		if err := m.sync(ctx); err != nil || m.isFailing() {
 			backoff = min(2*backoff, m.cfg.Interval)
 		} else {
 			backoff = firstRetry

@@ -33,6 +33,34 @@ func TestPollingFindsChanges(t *testing.T) {
 	})
 }
 
+// A bundle that cannot be installed is fetched less and less often, but at least once per Interval.
+func TestDamagedBundleIsRetriedWithBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const interval = 30 * time.Second
+		store := memstore.Open()
+		e := install(t, newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)}), "x", 1)
+		key := "extensions/x/" + e.SHA256 + ".tar.gz"
+		write := func(content []byte) {
+			_, err := store.WriteFile(t.Context(), key, content, nil)
+			require.NoError(t, err)
+		}
+		good, err := store.ReadFile(t.Context(), key)
+		require.NoError(t, err)
+
+		write(bundle(t, version(9)))
+		before := store.Stats().Gets
+		follower, _ := start(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Interval: interval})
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, 1, follower.Stats().Failed)
+		require.Less(t, store.Stats().Gets-before, int64(60))
+
+		write(good)
+		time.Sleep(interval)
+		synctest.Wait()
+		require.True(t, has(follower, "x", "1", false))
+	})
+}
+
 // The link to the old version stays until the link to the new one replaces it.
 func TestUpgradeThatCannotLink(t *testing.T) {
 	dir := nastest.Scratch(t)

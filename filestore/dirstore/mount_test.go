@@ -23,8 +23,11 @@ import (
 
 func mount(t *testing.T, source, dir string, flags uintptr, options string) string {
 	require.NoError(t, os.MkdirAll(dir, 0o700))
-	lab.Need(t, "mount", syscall.Mount(source, dir, "tmpfs", flags, options))
-	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+	err := syscall.Mount(source, dir, "tmpfs", flags, options)
+	if err == nil {
+		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+	}
+	lab.Need(t, "mount", err) // With -short, this skips the test even after a mount.
 	return dir
 }
 

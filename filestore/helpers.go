@@ -125,10 +125,11 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 	// An Appender may take an At of 0 for no condition, so the rewrite handles that case.
 	wantEmpty := opts.CheckAt && opts.At == 0
 	if a, ok := s.driver.(Appender); ok && !wantEmpty {
-		o, err := a.Append(ctx, key, r, opts)
+		counted := &countingReader{r: r} // The result has only the size of the whole object.
+		o, err := a.Append(ctx, key, counted, opts)
 		if !errors.Is(err, errors.ErrUnsupported) {
 			if err == nil {
-				s.bytesIn.Add(max(o.Size-opts.At, 0))
+				s.bytesIn.Add(counted.n.Load())
 			}
 			return o, err
 		}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // sourceBuffer is the size of one read from a source. A source has two buffers, so that it can be
@@ -174,4 +175,16 @@ func (r ctxReader) WriteTo(w io.Writer) (int64, error) {
 		return io.Copy(w, struct{ io.Reader }{r})
 	}
 	return io.Copy(w, r.r)
+}
+
+// countingReader counts the bytes that are read from r.
+type countingReader struct {
+	r io.Reader
+	n atomic.Int64 // A driver may read in another goroutine.
+}
+
+func (c *countingReader) Read(b []byte) (int, error) {
+	n, err := c.r.Read(b)
+	c.n.Add(int64(n))
+	return n, err
 }

@@ -133,3 +133,15 @@ func TestFileThatBecomesASpareWhileItIsOpened(t *testing.T) {
 		})
 	}
 }
+
+func TestAppendCountsOnlyItsOwnBytes(t *testing.T) {
+	s := open(t, t.TempDir())
+	put(t, s, "log", "0123456789", "text/plain")
+
+	for _, opts := range []*filestore.AppendOptions{nil, {At: 13}, {Size: 3}} {
+		before := s.Stats().BytesIn
+		_, err := s.Append(t.Context(), "log", strings.NewReader("abc"), opts)
+		require.NoError(t, err)
+		require.EqualValues(t, 3, s.Stats().BytesIn-before, "%+v", opts)
+	}
+}

@@ -9,6 +9,8 @@ package dbrouter
 //   - A topology is an immutable snapshot of the sources. A generation is the series of topologies
 //     that share one pool for the master.
 //   - The rotation is the set of healthy sources, which calls may choose.
+//   - A ring lists the sources of the rotation for reads, each in proportion to its weight. A read
+//     takes the next entry. A weight is low for a while after a source returns; see health.go.
 //   - A probe queries a server for its identity, role and position.
 //   - A position says how much of the replication log a server has. It covers another if the server
 //     has everything that a server at the other had.
@@ -62,7 +64,7 @@ package dbrouter
 //	session_token.go *     tokens and their encoding
 //	middleware.go *        carrying tokens in cookies and headers
 //
-//	topology.go            the topology and its rotation
+//	topology.go            the topology, its rotation and its rings
 //	topology_open.go       connecting to a new configuration
 //	topology_retire.go     draining, fencing and abandoning the sources of an old one
 //

@@ -16,8 +16,8 @@ type retryBudget struct {
 // reads, which refills the bucket, and limit is the size of the burst.
 func (b *retryBudget) take(reads uint32, limit int) bool {
 	b.mu.Lock()
-
 	defer b.mu.Unlock()
+
 	if !b.initialized {
 		b.initialized = true
 		b.tokens = float64(limit)

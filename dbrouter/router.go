@@ -85,7 +85,8 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 }
 
 // install makes t the current topology. It starts monitors for the new sources, and drains the old
-// sources that t does not have.
+// sources that t does not have. If the router has been closed meanwhile, it closes the new sources
+// instead.
 func (r *Router) install(t *topology) {
 	r.mu.Lock()
 	old := r.top.Load()

@@ -18,7 +18,8 @@
 //
 // # Failures
 //
-//	the Router is closed                  the last values; ready and the master's source_up are 0
+//	the Router is closed                  the last values, but ready is 0, and so are the master's
+//	                                      source_up and source_share_ratio
 //	two collectors with the same labels   the second Register fails: give each Router labels of its own
 //	the master moves (FollowMaster)       the series of its old role end, those of its new role begin
 //

@@ -48,13 +48,15 @@
 //	            whoever is using them             a server that is down      a monitor probes.
 //
 // This package sees no statement that the program sends by itself, and never closes a connection
-// on which one runs. Once it has found silence, it also tests the idle connections of that pool
-// (flushIdle).
+// on which one runs. A statement that a part sends for a call of the program is different: with
+// lib/pq, its socket can be closed when its context ends (Checkout). Once the package has found
+// silence, it also tests the idle connections of that pool (flushIdle).
 //
-// With two pools, no background statement uses the application's pool, so nothing would notice its
-// faults. Package poolwatch therefore sends a test statement there, and does so with one pool too.
-// It moves a pool off a read-only server by itself. It leaves silence to this package: its test is
-// a background statement like any other (see also Pool.SuspectSilence and Attend).
+// With two pools, background statements use the application's pool only with OnProgramPool, so its
+// faults could go unnoticed. Package poolwatch therefore sends a test statement there, and does so
+// with one pool too. It moves both pools off a read-only server by itself. It leaves silence to this
+// package: its test is a background statement like any other (see also Pool.SuspectSilence and
+// Attend).
 //
 // A router wraps the driver, so it alone can watch the program's calls in flight. It asks the server
 // about one that has outlasted its query timeout (see package dbrouter/internal/sqlconn), and it

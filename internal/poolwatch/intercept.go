@@ -30,6 +30,8 @@ func (s *sweeper) intercept(ctx context.Context, deadline time.Time) {
 		}
 	}()
 
+	// left bounds the connections to close by the number that were open at the start. The loop also
+	// ends once the spare ones are the only connections in use.
 	lastFound := time.Now()
 	lastSpare := time.Now()
 	for left := stats.OpenConnections; left > 0 && s.pool.Stats().InUse > len(spares); {
@@ -48,7 +50,7 @@ func (s *sweeper) intercept(ctx context.Context, deadline time.Time) {
 		switch {
 		case c == nil && !full:
 			return
-		case c == nil:
+		case c == nil: // The full pool has given none in time, so try again.
 		case found.readOnly:
 			c.Discard()
 			lastFound = time.Now()

@@ -35,7 +35,8 @@ type result struct {
 }
 
 // Connect dials the responsive hosts, and dials again whenever they change. An earlier dial goes on,
-// because its host may only be slow. The first connection wins.
+// because its host may only be slow. The first connection wins. The data source "" stands for the
+// whole list.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	results := make(chan result)
 	pending := map[string]bool{}

@@ -14,8 +14,8 @@ import (
 
 var errNoBinlog = errors.New("its binary log is off: enable log_bin")
 
-// postgres fills in the positions of rep from a PostgreSQL server's row. Only a standby has
-// replayed an LSN.
+// postgres fills in the positions of rep from a PostgreSQL server's row. The query returns a
+// replayed LSN only for a standby.
 func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 	if v["replayed"] != "" {
 		timeline := cmp.Or(v.number("received_timeline"), v.number("stored_timeline"), 1)
@@ -49,8 +49,8 @@ func (r *run) postgres(ctx context.Context, v row, rep *Report) {
 	}
 }
 
-// mariadb fills in the positions of rep from a MariaDB server's row. It returns Report.positionErr,
-// which explains a position that is nil, and so returns an error even if none is.
+// mariadb fills in the positions of rep from a MariaDB server's row. It returns Report.positionErr.
+// That is never nil, since it is used only to explain a position that is missing.
 func mariadb(v row, rep *Report) error {
 	applied, err1 := position.ParseMariaDB(v["applied"])
 	logged, err2 := position.ParseMariaDB(v["logged"])

@@ -21,9 +21,10 @@ import (
 //go:embed migrations/*.sql
 var migrations embed.FS
 
-// A mailer tells a ticket's agent about it. After a crash, it may be called again for that ticket.
+// A mailer notifies a ticket's agent. After a crash, it may be called again for that ticket.
 type mailer func(context.Context, ticket) error
 
+// desk holds the parts that the handlers and the job use.
 type desk struct {
 	pool     *pgxpool.Pool
 	mail     mailer
@@ -39,6 +40,7 @@ func setUp(ctx context.Context, app *ha.App, pool *pgxpool.Pool, mail mailer) (h
 		return nil, err
 	}
 
+	// The sessions are in the database, so one sign-in holds on every node.
 	d := &desk{pool: pool, mail: mail, sessions: scs.New()}
 	d.sessions.Store = app.Values().Sessions()
 	d.sessions.HashTokenInStore = true
@@ -83,7 +85,8 @@ func setUp(ctx context.Context, app *ha.App, pool *pgxpool.Pool, mail mailer) (h
 	return http.NewCrossOriginProtection().Handler(handler), nil
 }
 
-// migrate needs no lock of goose's, because App.Migrate runs it on one node at a time.
+// migrate applies the migrations with goose. It needs no lock of goose's, because App.Migrate runs
+// it on one node at a time.
 func migrate(ctx context.Context, app *ha.App) error {
 	files, err := fs.Sub(migrations, "migrations")
 	if err != nil {

@@ -31,6 +31,7 @@ func main() {
 	}
 }
 
+// run opens the pool and the App, and serves until a signal arrives.
 func run(addr, dsn string) error {
 	// Serve handles signals only once it runs. Without this, Ctrl-C in a migration would end the
 	// process with the lock held, and the next start would wait up to 30 s for it to expire.

@@ -18,6 +18,7 @@ var pageText string
 
 var page = template.Must(template.New("page").Parse(pageText))
 
+// showPage renders the page with the user's name, which is empty before the sign-in.
 func (d *desk) showPage(w http.ResponseWriter, r *http.Request) {
 	page.Execute(w, d.sessions.GetString(r.Context(), "user"))
 }
@@ -30,7 +31,7 @@ func (d *desk) signIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	// Someone else may know the token from before the sign-in.
+	// Someone else may know the token from before the sign-in, so the session gets a new one.
 	if err := d.sessions.RenewToken(r.Context()); err != nil {
 		unavailable(w, err)
 		return
@@ -51,7 +52,7 @@ func (d *desk) signedIn(handle func(w http.ResponseWriter, r *http.Request, user
 	}
 }
 
-// authenticate gives a socket the user of its session, for as long as that is valid.
+// authenticate gives a socket the user of its session, until the session expires.
 func (d *desk) authenticate(r *http.Request) (wsfanout.Identity, error) {
 	user := d.sessions.GetString(r.Context(), "user")
 	if user == "" {
@@ -68,11 +69,13 @@ func authorize(_ context.Context, _ wsfanout.Identity, topic string) error {
 	return nil
 }
 
+// isText reports whether s is valid UTF-8 with 1 to maxLen characters and no control character.
 func isText(s string, maxLen int) bool {
 	printable := utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 	return printable && s != "" && utf8.RuneCountInString(s) <= maxLen
 }
 
+// unavailable logs err and asks the client to repeat its request.
 func unavailable(w http.ResponseWriter, err error) {
 	slog.Error("a request failed", "error", err)
 	http.Error(w, "The help desk is unavailable. Try again.", http.StatusServiceUnavailable)

@@ -14,22 +14,25 @@ import (
 	"github.com/nines-go/nines/wsfanout/outbox/outboxpgx"
 )
 
+// ticketsTopic is the topic on which pages receive new and changed tickets.
 const ticketsTopic = "tickets"
 
 // teams has the names of the rows of the table duty.
 var teams = []string{"billing", "support"}
 
+// A ticket is a row of the table tickets, and also the JSON that pages receive.
 type ticket struct {
 	ID                         int64
 	Team, Title, Author, Agent string
 	Notified                   bool
 }
 
-// notifyArgs is the job that tells an agent about a new ticket.
+// notifyArgs are the arguments of the job that notifies an agent of a new ticket.
 type notifyArgs struct{ Ticket ticket }
 
 func (notifyArgs) Kind() string { return "notify-agent" }
 
+// listTickets responds with the newest 100 tickets.
 func (d *desk) listTickets(w http.ResponseWriter, r *http.Request, _ string) error {
 	const query = `SELECT id, team, title, author, agent, notified FROM tickets ORDER BY id DESC LIMIT 100`
 	rows, _ := d.pool.Query(r.Context(), query) // CollectRows returns its error.
@@ -51,7 +54,8 @@ func (d *desk) openTicket(w http.ResponseWriter, r *http.Request, user string) (
 		return nil
 	}
 
-	// A miss takes a connection. Inside the transaction, it could wait forever for a full pool.
+	// The cache is read before the transaction begins, because a miss needs a connection of its
+	// own. Inside the transaction, it could wait forever for a full pool.
 	if t.Agent, err = d.onDuty.Get(ctx, t.Team); err != nil {
 		return err
 	}
@@ -68,7 +72,8 @@ func (d *desk) openTicket(w http.ResponseWriter, r *http.Request, user string) (
 	})
 }
 
-// notifyAgent runs on any node. A crash can repeat the mail, but the transaction commits only once.
+// notifyAgent mails a ticket's agent, and may run on any node. A crash can repeat the mail. The
+// transaction commits only once, because it also completes the job.
 func (d *desk) notifyAgent(ctx context.Context, job *jobs.Job[notifyArgs]) error {
 	t := job.Args.Ticket
 	if err := d.mail(ctx, t); err != nil {
@@ -111,9 +116,12 @@ func (d *desk) takeDuty(w http.ResponseWriter, r *http.Request, user string) err
 	if _, err := d.pool.Exec(ctx, `UPDATE duty SET agent = $1 WHERE team = $2`, user, team); err != nil {
 		return err
 	}
-	return d.onDuty.Invalidate(ctx, team) // Before the commit, a node could load the old agent again.
+
+	// The invalidation follows the commit. Before it, a node could load the old agent again.
+	return d.onDuty.Invalidate(ctx, team)
 }
 
+// loadAgent loads a team's entry of the cache onDuty.
 func (d *desk) loadAgent(ctx context.Context, team string) (agent string, err error) {
 	err = d.pool.QueryRow(ctx, `SELECT agent FROM duty WHERE team = $1`, team).Scan(&agent)
 	return agent, err

@@ -30,6 +30,7 @@ type upload struct {
 
 func (upload) Kind() string { return "record-upload" }
 
+// app is the application. It is also one of the parts, so nines.Run calls its Run method.
 type app struct {
 	db     *dbrouter.Router
 	store  *filestore.Store
@@ -42,6 +43,7 @@ type app struct {
 func newApp(ctx context.Context, db *dbrouter.Router, store *filestore.Store,
 	leader *election.Elector, hub *wsfanout.Hub, runner *jobs.Runner) (*app, error) {
 	a := &app{db, must(store.Sub("uploads")), leader, hub, runner}
+
 	http.Handle("GET /{$}", http.FileServerFS(embedded))
 	http.Handle("GET /wsfanout.js", wsfanout.Script())
 	http.Handle("GET /files", signedIn(a.list))
@@ -50,6 +52,7 @@ func newApp(ctx context.Context, db *dbrouter.Router, store *filestore.Store,
 		filehttp.Serve(w, r, a.store, r.PathValue("file"), nil)
 		return nil
 	}))
+
 	migrations := must(fs.Sub(embedded, "migrations"))
 	if err := db.Migrate(ctx, "embed", migrations); err != nil {
 		return nil, err
@@ -66,6 +69,7 @@ func (a *app) Run(ctx context.Context) error {
 	})
 }
 
+// put stores the request's body under a random key, and enqueues the job that records it.
 func (a *app) put(w http.ResponseWriter, r *http.Request) error {
 	file, name := rand.Text(), r.URL.Query().Get("name")
 	body := http.MaxBytesReader(w, r.Body, 10<<20)
@@ -73,16 +77,19 @@ func (a *app) put(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = a.runner.Enqueue(r.Context(), upload{file, name, object.Size}, nil)
 	return err
 }
 
-// record may run twice after a crash, so both of its steps are idempotent.
+// record adds an upload to the table and announces it to the pages. It may run twice after a crash,
+// so both steps are idempotent: the insert ignores a conflict, and the hub ignores a repeated ID.
 func (a *app) record(ctx context.Context, job *jobs.Job[upload]) error {
 	const insert = `INSERT INTO embed_uploads VALUES (:file, :name, :size) ON CONFLICT DO NOTHING`
 	if _, err := a.db.Master().NamedExecContext(ctx, insert, job.Args); err != nil {
 		return err
 	}
+
 	data, err := json.Marshal(job.Args)
 	if err != nil {
 		return err
@@ -91,12 +98,14 @@ func (a *app) record(ctx context.Context, job *jobs.Job[upload]) error {
 	return err
 }
 
+// list responds with the first 1,000 uploads by name.
 func (a *app) list(w http.ResponseWriter, r *http.Request) error {
 	uploads := []upload{}
 	const query = `SELECT file, name, size FROM embed_uploads ORDER BY name LIMIT 1000`
 	if err := a.db.Replica().SelectContext(r.Context(), &uploads, query); err != nil {
 		return err
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	return json.NewEncoder(w).Encode(uploads)
 }
@@ -109,6 +118,7 @@ func (serve signedIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "set the cookie session to your name", http.StatusUnauthorized)
 		return
 	}
+
 	err := serve(w, r)
 	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		http.Error(w, "the file is larger than 10 MiB", http.StatusRequestEntityTooLarge)
@@ -127,6 +137,7 @@ func fromSession(r *http.Request) (wsfanout.Identity, error) {
 	return wsfanout.Identity{User: c.Value, Session: c.Value}, nil
 }
 
+// subscribe subscribes each new socket to the news and to its user's own topic.
 func subscribe(ctx context.Context, c *wsfanout.Conn) error {
 	return c.Subscribe(ctx, "news", "user:"+c.Identity().User)
 }

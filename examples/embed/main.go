@@ -1,5 +1,5 @@
 // Command embed is a small file drop that uses all six packages. A user uploads a file to any node,
-// a job on any node records it in the database, and every open page is told.
+// a job on any node records it in the database, and every open page is notified.
 //
 //	mkdir files
 //	export APP_DRIVER=sqlite APP_DB=app.db APP_FILES=files
@@ -53,8 +53,11 @@ type settings struct {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
+	// The log goes to stderr, and the console shows its recent records.
 	logs := console.NewLogs(slog.NewTextHandler(os.Stderr, nil), nil)
 	slog.SetDefault(slog.New(logs))
+
 	conf := must(config.Open(ctx, config.Config[settings]{EnvPrefix: "APP_"}))
 	set := conf.Get()
 
@@ -62,9 +65,12 @@ func main() {
 	check(err, "set APP_KEY to the same key on every node")
 	store, err := dirstore.Open(ctx, dirstore.Config{Dir: set.Files})
 	check(err, "set APP_FILES to a directory that all nodes share")
+
 	driver := cmp.Or(set.Driver, "postgres")
 	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: set.DB, MaxOpenConns: 16})
 	check(err, "set APP_DB to the database, and APP_DRIVER to postgres or sqlite")
+
+	// The nodes find each other through the database. The other parts use node to reach them.
 	node := must(cluster.New(cluster.Config{
 		ClusterName: "production",
 		Version:     "1.4.9",
@@ -79,8 +85,12 @@ func main() {
 		OnConnect:    subscribe,
 	}))
 	runner := must(jobs.New(jobs.Config{DB: db.Master(), Leader: leader, Cluster: node}))
+
+	// The proof checks that all nodes see the same files.
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node}))
 	app := must(newApp(ctx, db, store, leader, hub, runner))
+
+	// nines.Run runs and closes the parts. The console gives them cards and readiness checks.
 	parts := []any{conf, db, store, node, leader, hub, runner, proof, app}
 	addr := cmp.Or(set.Listen, ":8080")
 	access := console.RequireToken(consoleToken(set.Token, addr))
@@ -91,17 +101,19 @@ func main() {
 		Authorize:       access,
 		AuthorizeHealth: access,
 	}))
+
 	http.Handle("/ws", hub)
 	http.Handle("/ha/", page)
 	http.Handle("/readyz", page.Health())
+
 	server := &http.Server{Addr: addr, ReadHeaderTimeout: 5 * time.Second}
 	// During DrainDelay, the load balancer and keep-alive clients move to other nodes.
 	err = nines.Run(ctx, nines.Config{Server: server, Parts: parts, DrainDelay: 3 * time.Second})
 	check(err, "the server has failed")
 }
 
-// consoleToken generates a token if none is set. The link bypasses the logger, because the console
-// and its bundle show the log.
+// consoleToken returns token, or generates one and prints a sign-in link if token is empty. The
+// link bypasses the logger, because the console and its bundle show the log.
 func consoleToken(token, addr string) string {
 	if token == "" {
 		token = rand.Text()
@@ -113,6 +125,7 @@ func consoleToken(token, addr string) string {
 	return token
 }
 
+// check ends the program on an error.
 func check(err error, message string) {
 	if err != nil {
 		slog.Error(message, "error", err)
@@ -120,6 +133,7 @@ func check(err error, message string) {
 	}
 }
 
+// must returns v, or ends the program on an error.
 func must[T any](v T, err error) T {
 	check(err, "cannot start")
 	return v

@@ -58,12 +58,14 @@ var page string
 // slug matches the names of rooms, which are also the topics, and the IDs of messages.
 var slug = regexp.MustCompile(`^[a-z0-9-]{1,40}$`)
 
+// A message is a row of the table, and also the JSON that pages receive.
 type message struct {
 	ID, Room         string
 	At               int64 // Unix time in milliseconds
 	Name, Body, File string
 }
 
+// chat holds the parts that the handlers use.
 type chat struct {
 	db     *dbrouter.Router
 	hub    *wsfanout.Hub
@@ -95,10 +97,13 @@ func main() {
 	}
 	app := must(ha.Open(ctx, c.db, "minichat", opts))
 
+	// Secret gives every node the same token, so one token opens the console on all of them.
 	token := hex.EncodeToString(must(app.Values().Secret(ctx, "console", 16)))
 	mux := c.setUp(ctx, app, name)
 	mux.Handle("/ha/", app.Console(console.Config{Authorize: console.RequireToken(token), AllowActions: true}))
+
 	fmt.Printf("Chat:    http://%s\nConsole: %s\n", *addr, console.SignInURL("http://"+*addr+"/ha/", token))
+
 	check(app.Serve(ctx, &http.Server{Addr: *addr, Handler: mux, ReadHeaderTimeout: 5 * time.Second}))
 }
 
@@ -108,7 +113,7 @@ func nodeName(addr string) string {
 	return must(os.Hostname()) + ":" + port
 }
 
-// setUp asks for the parts and returns the routes. The tests call it too.
+// setUp creates the table and the parts, and returns the routes. The tests call it too.
 func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeMux {
 	check(app.Migrate(ctx, func(ctx context.Context) error {
 		_, err := c.db.Master().ExecContext(ctx, schema)
@@ -120,12 +125,13 @@ func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeM
 		Authenticate: identify,
 		Authorize:    mayJoin,
 		OnMessage:    c.typing,
-		MaxAuthCalls: 4, // The pages of a lost node take turns, and leave the database to other work.
+		MaxAuthCalls: 4, // The pages of a lost node reconnect at once, and must not fill the pool.
 		// A page that falls a minute behind gets a gap, and loads the room again.
 		Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxLag: time.Minute} },
 	}))
 	c.outbox = must(app.Outbox(ctx, nil))
 	c.files = must(app.Files(ctx, nil))
+
 	app.Cron("cleanup", "0 3 * * *", func(ctx context.Context) error {
 		return c.cleanUp(ctx, time.Now().AddDate(0, 0, -30))
 	})
@@ -140,6 +146,8 @@ func (c *chat) setUp(ctx context.Context, app *ha.App, node string) *http.ServeM
 	return mux
 }
 
+// identify returns the user of a request or a socket. It believes the cookie, where a real server
+// would look up a session.
 func identify(r *http.Request) (wsfanout.Identity, error) {
 	cookie, err := r.Cookie("name")
 	if err != nil {
@@ -153,6 +161,7 @@ func identify(r *http.Request) (wsfanout.Identity, error) {
 	return wsfanout.Identity{User: name}, nil
 }
 
+// mayJoin lets every user subscribe to every room that has a valid name.
 func mayJoin(_ context.Context, _ wsfanout.Identity, room string) error {
 	if !slug.MatchString(room) {
 		return wsfanout.ErrForbidden
@@ -160,7 +169,8 @@ func mayJoin(_ context.Context, _ wsfanout.Identity, room string) error {
 	return nil
 }
 
-// typing tells the others in a room that a user types. The notice is not stored, and may be lost.
+// typing notifies the others in a room that a user is typing. It handles every message that a page
+// sends over its socket. The notice is not stored, and may be lost.
 func (c *chat) typing(ctx context.Context, conn *wsfanout.Conn, room string, _ []byte) error {
 	user := conn.Identity()
 	if err := mayJoin(ctx, user, room); err != nil {
@@ -208,6 +218,7 @@ func (c *chat) post(w http.ResponseWriter, r *http.Request) {
 		Body: query.Get("body"),
 		File: query.Get("file"),
 	}
+
 	validPath := slug.MatchString(m.ID) && slug.MatchString(m.Room)
 	validContent := m.Body+m.File != "" && isText(m.Body, 500) && isText(m.File, 255)
 	if !validPath || !validContent {
@@ -215,6 +226,8 @@ func (c *chat) post(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	// The file is stored first, so that no page sees a message before its file. A repeated request
+	// gets fs.ErrExist and continues, because the first one may not have stored the message.
 	if m.File != "" {
 		opts := &filestore.PutOptions{Filename: m.File, IfAbsent: true}
 		_, err = c.files.Put(ctx, m.ID, http.MaxBytesReader(w, r.Body, 10<<20), opts)
@@ -231,6 +244,7 @@ func (c *chat) post(w http.ResponseWriter, r *http.Request) {
 }
 
 // insert publishes m in the transaction that stores it, so a crash cannot come between the two.
+// RunTx may call it again, so it has no effects outside tx.
 func (c *chat) insert(ctx context.Context, tx *sqlx.Tx, m message) error {
 	const insert = `INSERT INTO messages VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING RETURNING id`
 	err := tx.GetContext(ctx, new(string), insert, m.ID, m.Room, m.At, m.Name, m.Body, m.File)
@@ -260,21 +274,25 @@ func (c *chat) cleanUp(ctx context.Context, before time.Time) error {
 	return nil
 }
 
+// isText reports whether s is valid UTF-8 with at most maxLen characters and no control character.
 func isText(s string, maxLen int) bool {
 	return utf8.ValidString(s) && utf8.RuneCountInString(s) <= maxLen && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
+// unavailable logs err and asks the client to repeat its request.
 func unavailable(w http.ResponseWriter, err error) {
 	log.Print(err)
 	http.Error(w, "Try again.", http.StatusServiceUnavailable)
 }
 
+// check ends the program on an error.
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
+// must returns v, or ends the program on an error.
 func must[T any](v T, err error) T {
 	check(err)
 	return v

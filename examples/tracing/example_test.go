@@ -15,7 +15,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/dbroutertest"
 )
 
-// connector is for a driver that makes none, as lib/pq's.
+// connector adapts a driver that does not implement driver.DriverContext, such as lib/pq's.
 type connector struct {
 	driver     driver.Driver
 	dataSource string
@@ -27,7 +27,10 @@ func (c connector) Driver() driver.Driver                        { return c.driv
 func Example() {
 	spans := tracetest.NewSpanRecorder() // a program has an exporter here
 	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(spans))
-	servers := dbroutertest.New(1) // and its data sources, with stdlib.GetDefaultDriver(), &pq.Driver{} or &mysql.MySQLDriver{}
+
+	// A program passes its own data sources, and wraps stdlib.GetDefaultDriver(), &pq.Driver{} or
+	// &mysql.MySQLDriver{}.
+	servers := dbroutertest.New(1)
 
 	traced := otelsql.WrapDriver(servers.Driver(), otelsql.WithTracerProvider(provider), otelsql.WithSpanOptions(otelsql.SpanOptions{
 		OmitConnResetSession: true,
@@ -37,6 +40,7 @@ func Example() {
 			return trace.SpanContextFromContext(ctx).IsValid()
 		},
 	}))
+
 	r, err := dbrouter.Open(context.Background(), dbrouter.Config{
 		DriverName:         "postgres", // still says which SQL is spoken
 		DataSource:         servers.DSN(0),
@@ -56,6 +60,7 @@ func Example() {
 
 	ctx, request := provider.Tracer("app").Start(context.Background(), "POST /posts")
 	defer request.End()
+
 	if _, err := r.Master().ExecContext(ctx, "INSERT INTO posts VALUES ('hello')"); err != nil {
 		log.Fatal(err)
 	}

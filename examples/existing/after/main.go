@@ -28,6 +28,7 @@ func main() {
 	if s.password == "" {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}
+
 	web := &http.Server{
 		Addr:              cmp.Or(os.Getenv("ADDR"), "localhost:8080"),
 		Handler:           s.routes(),
@@ -44,6 +45,8 @@ func main() {
 		_, err := s.db.ExecContext(ctx, schema)
 		return err
 	}))
+
+	// All nodes share these parts. They replace the state that one process kept in its memory.
 	s.tickets = app.Values().Namespace("tickets")
 	s.limiter = must(app.Limiter(ctx, nil))
 	s.hub = must(app.Hub(nil))
@@ -53,7 +56,10 @@ func main() {
 		Evict: func(user string) { s.statuses.Delete(user) },
 		Flush: s.statuses.Clear,
 	}))
+
+	// The report runs once per interval in the whole cluster, not once on each node.
 	app.Every("report", interval, s.report)
+
 	check(app.Serve(ctx, web))
 }
 

@@ -54,9 +54,11 @@ func (s *server) signIn(w http.ResponseWriter, r *http.Request) error {
 	} else if !result.Allowed {
 		return refusal(http.StatusTooManyRequests)
 	}
+
 	if subtle.ConstantTimeCompare([]byte(r.FormValue("password")), []byte(s.password)) != 1 {
 		return refusal(http.StatusForbidden)
 	}
+
 	ticket := rand.Text()
 	if err := s.tickets.Set(r.Context(), ticket, []byte(user), time.Minute); err != nil {
 		return err
@@ -73,6 +75,7 @@ func (s *server) socket(w http.ResponseWriter, r *http.Request) error {
 	} else if err != nil {
 		return err
 	}
+
 	// The clients send no cursor, so the hub keeps one. They also name no device, so a user's
 	// sockets share it.
 	id := wsfanout.Identity{User: string(user)}
@@ -81,14 +84,17 @@ func (s *server) socket(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer sub.Close()
+
 	conn, err := websocket.Accept(w, r, nil)
 	if err != nil {
 		return nil // Accept has responded.
 	}
 	defer conn.CloseNow()
 	ctx := conn.CloseRead(context.Background()) // ends when the client leaves
+
 	for {
 		e, err := sub.Next(ctx)
+		// This protocol has no message for a gap, so a gap is acknowledged but not delivered.
 		if err != nil || (e.Gap == "" && deliver(ctx, conn, e.Data) != nil) {
 			return nil
 		}
@@ -112,6 +118,7 @@ func (s *server) send(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -120,19 +127,25 @@ func (s *server) send(w http.ResponseWriter, r *http.Request) error {
 	if _, err := tx.ExecContext(ctx, `INSERT INTO messages VALUES ($1, $2)`, user, text); err != nil {
 		return err
 	}
+
+	// The message is published only if the transaction commits, so a crash cannot separate the two.
 	if err := s.outbox.Publish(ctx, tx, "user/"+user, data, nil); err != nil {
 		return err
 	}
 	return tx.Commit()
 }
 
+// status responds with a user's status, from the cache if it is there.
 func (s *server) status(w http.ResponseWriter, r *http.Request) error {
 	user := r.PathValue("user")
-	if s.inv.Usable() {
+	if s.inv.Usable() { // It is false while other nodes do not wait for this one to invalidate.
 		if status, ok := s.statuses.Load(user); ok {
 			return json.NewEncoder(w).Encode(status)
 		}
 	}
+
+	// The status may change between the query and the store. keep skips the store if the user was
+	// invalidated since BeginLoad.
 	keep := s.inv.BeginLoad(user)
 	var status string
 	err := s.db.QueryRowContext(r.Context(), `SELECT status FROM statuses WHERE name = $1`, user).Scan(&status)
@@ -141,10 +154,12 @@ func (s *server) status(w http.ResponseWriter, r *http.Request) error {
 	} else if err != nil {
 		return err
 	}
+
 	keep(func() { s.statuses.Store(user, status) })
 	return json.NewEncoder(w).Encode(status)
 }
 
+// setStatus stores a user's status, and removes the old one from the cache of every node.
 func (s *server) setStatus(w http.ResponseWriter, r *http.Request) error {
 	const upsert = `INSERT INTO statuses VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET status = $2`
 	user := r.PathValue("user")
@@ -165,6 +180,7 @@ type refusal int
 
 func (r refusal) Error() string { return http.StatusText(int(r)) }
 
+// A handler responds to a refusal with its status, and to any other error with status 503.
 type handler func(http.ResponseWriter, *http.Request) error
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -27,6 +27,7 @@ func main() {
 	if s.password == "" {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}
+
 	mux := s.routes()
 	web := &http.Server{
 		Addr:              cmp.Or(os.Getenv("ADDR"), "localhost:8080"),
@@ -38,6 +39,7 @@ func main() {
 
 	s.sockets = map[chan []byte]string{}
 	s.signIns = map[string]int{}
+
 	go func() {
 		for range time.Tick(interval) {
 			if err := s.report(ctx); err != nil {

@@ -55,9 +55,11 @@ func (s *server) signIn(w http.ResponseWriter, r *http.Request) error {
 	if attempts > 5 {
 		return refusal(http.StatusTooManyRequests)
 	}
+
 	if subtle.ConstantTimeCompare([]byte(r.FormValue("password")), []byte(s.password)) != 1 {
 		return refusal(http.StatusForbidden)
 	}
+
 	ticket := rand.Text()
 	s.tickets.Store(ticket, user)
 	time.AfterFunc(time.Minute, func() { s.tickets.Delete(ticket) })
@@ -71,6 +73,7 @@ func (s *server) socket(w http.ResponseWriter, r *http.Request) error {
 	if !ok {
 		return refusal(http.StatusForbidden)
 	}
+
 	queue := make(chan []byte, 100)
 	s.mu.Lock()
 	s.sockets[queue] = user.(string)
@@ -80,12 +83,14 @@ func (s *server) socket(w http.ResponseWriter, r *http.Request) error {
 		defer s.mu.Unlock()
 		delete(s.sockets, queue)
 	}()
+
 	conn, err := websocket.Accept(w, r, nil)
 	if err != nil {
 		return nil // Accept has responded.
 	}
 	defer conn.CloseNow()
 	ctx := conn.CloseRead(context.Background()) // ends when the client leaves
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -114,6 +119,7 @@ func (s *server) send(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -125,6 +131,7 @@ func (s *server) send(w http.ResponseWriter, r *http.Request) error {
 	if err := tx.Commit(); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for queue, owner := range s.sockets {
@@ -135,11 +142,13 @@ func (s *server) send(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
+// status responds with a user's status, from the cache if it is there.
 func (s *server) status(w http.ResponseWriter, r *http.Request) error {
 	user := r.PathValue("user")
 	if status, ok := s.statuses.Load(user); ok {
 		return json.NewEncoder(w).Encode(status)
 	}
+
 	var status string
 	err := s.db.QueryRowContext(r.Context(), `SELECT status FROM statuses WHERE name = $1`, user).Scan(&status)
 	if errors.Is(err, sql.ErrNoRows) {
@@ -147,10 +156,12 @@ func (s *server) status(w http.ResponseWriter, r *http.Request) error {
 	} else if err != nil {
 		return err
 	}
+
 	s.statuses.Store(user, status)
 	return json.NewEncoder(w).Encode(status)
 }
 
+// setStatus stores a user's status, and removes the old one from the cache.
 func (s *server) setStatus(w http.ResponseWriter, r *http.Request) error {
 	const upsert = `INSERT INTO statuses VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET status = $2`
 	user := r.PathValue("user")
@@ -172,6 +183,7 @@ type refusal int
 
 func (r refusal) Error() string { return http.StatusText(int(r)) }
 
+// A handler responds to a refusal with its status, and to any other error with status 503.
 type handler func(http.ResponseWriter, *http.Request) error
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

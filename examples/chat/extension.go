@@ -34,6 +34,7 @@ func extensions(ctx context.Context, args []string, out io.Writer) int {
 			}
 		}
 		n.Stats("extensions", &stats)
+
 		for _, e := range stats.Extensions {
 			rows = append(rows, []any{n.Name, e.ID, e.Version, map[bool]string{true: "enabled", false: "disabled"}[e.Enabled]})
 		}
@@ -48,10 +49,12 @@ func install(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	bundle, err := readBundle(rest[0])
 	if err != nil {
 		return program.Failed(fmt.Errorf("%q cannot be read (%w): give the folder of an extension, or a tar archive of it, compressed with gzip", rest[0], err))
 	}
+
 	var e struct {
 		ID, Version string
 		Enabled     bool
@@ -59,6 +62,7 @@ func install(ctx context.Context, args []string, out io.Writer) int {
 	if _, err := c.Request(ctx, "extensions", bundle, &e); err != nil {
 		return program.Failed(err)
 	}
+
 	if e.Enabled {
 		fmt.Fprintf(out, "%s %s is installed and enabled\n", e.ID, e.Version)
 	} else {
@@ -76,6 +80,7 @@ func readBundle(path string) ([]byte, error) {
 		}
 		return nil, err
 	}
+
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	t := tar.NewWriter(z)

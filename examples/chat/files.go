@@ -37,11 +37,13 @@ Both commands continue past a file that they cannot handle, such as a link to a 
 func files(ctx context.Context, args []string, out io.Writer) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	command := ""
 	if len(args) > 0 {
 		command = args[0]
 		args = args[1:]
 	}
+
 	switch command {
 	case "copy":
 		return copyFiles(ctx, args, out)
@@ -51,17 +53,19 @@ func files(ctx context.Context, args []string, out io.Writer) int {
 		fmt.Fprint(out, filesUsage)
 		return 0
 	}
+
 	fmt.Fprint(os.Stderr, filesUsage)
 	return cli.ExitUsage
 }
 
-// arguments reads flags and other arguments in any order. It reports false with the exit status
-// when that is all.
+// arguments parses flags and other arguments in any order, and returns the latter. If the command
+// must end, after help or a usage error, ok is false and code is the exit status.
 func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []string, code int, ok bool) {
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), filesUsage)
 		flags.PrintDefaults()
 	}
+
 	for {
 		err := flags.Parse(args)
 		if errors.Is(err, flag.ErrHelp) {
@@ -70,12 +74,14 @@ func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []stri
 		if err != nil {
 			return nil, cli.ExitUsage, false
 		}
+
 		args = flags.Args()
 		if len(args) == 0 {
 			break
 		}
 		rest, args = append(rest, args[0]), args[1:]
 	}
+
 	if len(rest) < least || len(rest) > most {
 		fmt.Fprintf(os.Stderr, "chat files %s takes %d stores and got %d: see chat files -h\n", flags.Name(), most, len(rest))
 		return nil, cli.ExitUsage, false
@@ -83,25 +89,29 @@ func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []stri
 	return rest, 0, true
 }
 
-// openFiles opens the store that an argument names.
+// openFiles opens the store that an argument names: a directory, a configuration file, or "-" for
+// the environment alone.
 func openFiles(ctx context.Context, name string, readOnly bool) (*filestore.Store, error) {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if name == "-" {
 		return settings.Source{Env: os.Environ()}.OpenFiles(ctx, log, readOnly)
 	}
+
 	info, err := os.Stat(name)
 	if err != nil {
-		return nil, fmt.Errorf("%q cannot be opened (%w): give a directory, or a configuration file with FileSettings", name, bare(err))
+		return nil, fmt.Errorf("%q cannot be opened (%w): give a directory, or a configuration file with FileSettings", name, withoutPath(err))
 	}
 	if !info.IsDir() {
 		return settings.Source{Path: name}.OpenFiles(ctx, log, readOnly)
 	}
+
 	cfg := settings.Default()
 	cfg.FileSettings.Directory = name
 	return settings.Source{Default: &cfg}.OpenFiles(ctx, log, readOnly)
 }
 
-func bare(err error) error {
+// withoutPath removes the operation and the path from an error of the file system.
+func withoutPath(err error) error {
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err
 	}
@@ -118,19 +128,23 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	from, err := openFiles(ctx, stores[0], true)
 	if err != nil {
 		return program.Complain(err)
 	}
 	defer from.Close()
+
 	to, err := openFiles(ctx, stores[1], false)
 	if err != nil {
 		return program.Complain(err)
 	}
 	defer to.Close()
+
 	bar := newBar(os.Stderr)
 	p, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{NoVerify: !*verify, DryRun: *dry, Delete: *remove, DeleteMost: *most, Progress: bar.show})
 	bar.end()
+
 	verb := "copied"
 	if *dry {
 		verb = "to copy"
@@ -145,6 +159,7 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	default:
 		fmt.Fprintf(out, "%d files deleted\n", p.Extra)
 	}
+
 	if ctx.Err() != nil {
 		return program.Complain(errors.New("interrupted: run the same command again to resume"))
 	}
@@ -161,6 +176,7 @@ func checkFiles(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	s, err := openFiles(ctx, append(stores, "-")[0], *readOnly)
 	if err != nil {
 		return program.Complain(err)
@@ -169,11 +185,13 @@ func checkFiles(ctx context.Context, args []string, out io.Writer) int {
 	if err := s.Check(ctx); err != nil {
 		return program.Complain(err)
 	}
+
 	bar := newBar(os.Stderr)
 	p, err := filestore.Verify(ctx, s, &filestore.CopyOptions{Progress: bar.show})
 	bar.end()
 	fmt.Fprintf(out, "%d files with %s read in %s: %d whole, %d without a checksum, %d damaged\n",
 		p.Objects, size(p.Bytes), p.Elapsed.Round(time.Millisecond), p.Copied, p.Skipped, p.Failed)
+
 	if ctx.Err() != nil {
 		return program.Complain(errors.New("interrupted: not all files were read"))
 	}
@@ -183,7 +201,7 @@ func checkFiles(ctx context.Context, args []string, out io.Writer) int {
 	return 0
 }
 
-// bar shows on a terminal how far the work is; elsewhere it is silent.
+// bar shows the progress of a command on a terminal. Elsewhere it prints nothing.
 type bar struct {
 	out      *os.File
 	terminal bool
@@ -220,6 +238,7 @@ func progressLine(p filestore.CopyProgress) string {
 		part = float64(p.Objects) / float64(p.TotalObjects)
 	}
 	full := int(part * barWidth)
+
 	more := "+"
 	left := ""
 	if p.Counted {
@@ -228,11 +247,13 @@ func progressLine(p filestore.CopyProgress) string {
 			left = ", " + time.Duration(seconds*(1-part)/part*float64(time.Second)).Round(time.Second).String() + " left"
 		}
 	}
+
 	speed := float64(p.Bytes) / max(p.Elapsed.Seconds(), 0.001)
 	return fmt.Sprintf("[%s%s] %3.0f %%  %d of %d%s files  %s of %s%s  %s/s%s", strings.Repeat("█", full), strings.Repeat("·", barWidth-full), 100*part,
 		p.Objects, p.TotalObjects, more, size(p.Bytes), size(p.TotalBytes), more, size(int64(speed)), left)
 }
 
+// size formats a number of bytes with a binary unit.
 func size(n int64) string {
 	f := float64(n)
 	unit := 0

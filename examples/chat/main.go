@@ -71,11 +71,13 @@ func serve(ctx context.Context, args []string, _ io.Writer) int {
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
+
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	term, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(term, stop) // a second signal kills
+
 	if err := server.Run(ctx, term.Done(), settings.Source{Path: *path, Env: os.Environ()}, server.Options{Reload: hangup}); err != nil {
 		return program.Complain(err)
 	}

@@ -39,16 +39,19 @@ func history(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	path := fmt.Sprintf("jobs.json?limit=%d&schedule=%s", *limit, url.QueryEscape(append(rest, "")[0]))
 	var list []jobs.Info
 	text, err := c.Request(ctx, path, nil, &list)
 	if err != nil {
 		return program.Failed(err)
 	}
+
 	if *asJSON {
 		_, _ = out.Write(text) // the writer reports its own faults
 		return cli.ExitDone
 	}
+
 	rows := [][]any{{"ID", "KIND", "SCHEDULE", "STATE", "CREATED", "TOOK", "NOTE", "ERROR"}}
 	for _, j := range list {
 		took := ""
@@ -72,13 +75,14 @@ func drain(ctx context.Context, args []string, out io.Writer) int {
 	return c.Act(ctx, out, console.ActionRequest{Card: "chat", Action: "drain", Arg: grace.String(), Node: *node})
 }
 
-// examine is the doctor: of all servers that run, or of this machine before one does.
+// examine is the command doctor. It examines all running servers. With -config and without -url, it
+// examines this machine instead if no server can be reached.
 func examine(ctx context.Context, args []string, out io.Writer) int {
 	return findings(ctx, args, out, "doctor", "")
 }
 
-// findings prints what the servers find around them, of one area or of all, and ends with 0, 1 for
-// a warning and 2 for a failure.
+// findings prints the doctor's findings of one area, or of all if area is empty. The exit status is
+// 0, 1 if there is a warning, and 2 if there is a failure.
 func findings(ctx context.Context, args []string, out io.Writer, name, area string) int {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	c := program.NewTarget(flags)
@@ -86,6 +90,7 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
+
 	var list []server.Finding
 	_, err := c.Request(ctx, "doctor.json", nil, &list)
 	if _, away := err.(cli.Unreachable); away && area == "" && c.URL == "" && c.Config != "" {
@@ -96,6 +101,7 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 	if err != nil {
 		return program.Failed(err)
 	}
+
 	code := cli.ExitDone
 	rows := [][]any{}
 	kept := []server.Finding{}
@@ -103,6 +109,7 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 		if area != "" && f.Area != area {
 			continue
 		}
+
 		code = max(code, map[string]int{"ok": 0, "warn": 1}[f.Level])
 		if f.Level == "fail" {
 			code = 2
@@ -113,6 +120,7 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 		}
 		rows, kept = append(rows, []any{f.Level, f.Node, f.Area, text}), append(kept, f)
 	}
+
 	if *asJSON {
 		cli.WriteJSON(out, kept)
 		return code

@@ -29,6 +29,7 @@ func printSchema(_ context.Context, args []string, out io.Writer) int {
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
+
 	for _, schema := range server.Schemas() {
 		files, err := fs.Glob(schema.Files, *dialect+"/*.sql")
 		if err != nil || len(files) == 0 {
@@ -52,6 +53,7 @@ func migrate(ctx context.Context, args []string, out io.Writer) int {
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
+
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM) // also ends the statement
 	defer stop()
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))

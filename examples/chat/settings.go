@@ -43,6 +43,7 @@ func (l secretLabels) settings(store *config.Store[settings.Config]) []config.Se
 		if !s.Secret || s.Value == "(no secret)" {
 			continue
 		}
+
 		field := reflect.ValueOf(*store.Get())
 		for name := range strings.SplitSeq(s.Name, ".") {
 			field = field.FieldByName(name)
@@ -61,6 +62,7 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	code = cli.ExitDone
 	values := map[string][]config.Setting{}
 	var good []string
@@ -74,9 +76,11 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 			code = program.Complain(err)
 			continue
 		}
+
 		fmt.Fprintf(out, "%s  %s\n", conf.Hash(), path)
 		values[path], good = labels.settings(conf), append(good, path)
 	}
+
 	if differences(out, good, values) {
 		code = cli.ExitFailed
 	}
@@ -90,10 +94,12 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
+
 	doc, err := c.Status(ctx)
 	if err != nil {
 		return program.Failed(err)
 	}
+
 	var all struct {
 		Nodes map[string]struct {
 			Error string
@@ -103,6 +109,7 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 	if _, err := c.Request(ctx, "settings.json", nil, &all); err != nil {
 		return program.Failed(err)
 	}
+
 	values := map[string][]config.Setting{}
 	var order []string
 	for _, n := range doc.Nodes {
@@ -116,6 +123,7 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 			values[name], order = a.Value, append(order, name)
 		}
 	}
+
 	for _, path := range files {
 		conf, err := openFile(path)
 		if err != nil {
@@ -123,9 +131,11 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 		}
 		values[path], order = conf.Settings(), append(order, path)
 	}
+
 	if differences(out, order, values) {
 		return cli.ExitFailed
 	}
+
 	for _, n := range doc.Nodes { // only the servers can compare their secrets
 		for _, r := range n.Reasons {
 			if r.Code == config.Code && len(files) == 0 {
@@ -134,6 +144,7 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 			}
 		}
 	}
+
 	if code == cli.ExitDone {
 		fmt.Fprintf(out, "%s: no difference\n", strings.Join(order, ", "))
 		if len(files) > 0 {
@@ -160,6 +171,7 @@ func differences(out io.Writer, order []string, values map[string][]config.Setti
 		}
 	}
 	slices.Sort(names)
+
 	rows := [][]any{{"SETTING"}}
 	for _, who := range order {
 		rows[0] = append(rows[0], who)
@@ -174,6 +186,7 @@ func differences(out io.Writer, order []string, values map[string][]config.Setti
 		}
 		rows = append(rows, row)
 	}
+
 	if len(rows) == 1 {
 		return false
 	}

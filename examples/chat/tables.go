@@ -24,6 +24,7 @@ func leader(ctx context.Context, args []string, out io.Writer) int {
 		if !n.Stats("leader", &stats) {
 			return nil
 		}
+
 		who := "none"
 		if !stats.State.Known {
 			who = "unknown"
@@ -55,6 +56,7 @@ func databases(ctx context.Context, args []string, out io.Writer) int {
 				}
 			}
 		}
+
 		n.Stats("database", &stats)
 		for _, s := range stats.Sources {
 			state := "serves"
@@ -86,6 +88,7 @@ func sockets(ctx context.Context, args []string, out io.Writer) int {
 		if !n.Stats("sockets", &s) {
 			return nil
 		}
+
 		replication := "complete"
 		if !s.Settled {
 			replication = "in progress: stop no server yet"
@@ -120,6 +123,7 @@ func fileStores(ctx context.Context, args []string, out io.Writer) int {
 		if !n.Stats("files", &s) {
 			return nil
 		}
+
 		level := ""
 		finding := ""
 		for _, c := range n.Cards {
@@ -132,7 +136,8 @@ func fileStores(ctx context.Context, args []string, out io.Writer) int {
 	})
 }
 
-// fileCommand is a command that works on stores itself, without a server.
+// fileCommand returns a subcommand of "chat files", which opens the stores itself and needs no
+// server.
 func fileCommand(name string) func(ctx context.Context, args []string, out io.Writer) int {
 	return func(ctx context.Context, args []string, out io.Writer) int {
 		return files(ctx, append([]string{name}, args...), out)

@@ -33,6 +33,7 @@ func listUsers(ctx context.Context, args []string, out io.Writer) int {
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
+
 	all := []api.Account{}
 	for after := ""; ; after = all[len(all)-1].Name {
 		var page []api.Account
@@ -44,10 +45,12 @@ func listUsers(ctx context.Context, args []string, out io.Writer) int {
 			break
 		}
 	}
+
 	if *asJSON {
 		cli.WriteJSON(out, all)
 		return cli.ExitDone
 	}
+
 	rows := [][]any{{"NAME", "SOURCE", "STATE"}}
 	for _, a := range all {
 		rows = append(rows, []any{a.Name, a.Source, a.State})
@@ -72,6 +75,7 @@ func changeUser(action, summary string) cli.Command {
 			if !ok {
 				return code
 			}
+
 			change := api.AccountChange{Name: rest[0], Action: action}
 			if fromStdin {
 				text, err := io.ReadAll(io.LimitReader(os.Stdin, 1024)) // The server refuses far less.
@@ -82,10 +86,12 @@ func changeUser(action, summary string) cli.Command {
 			} else if action == resetPassword {
 				change.Password = rand.Text()
 			}
+
 			var account api.Account
 			if _, err := c.Request(ctx, "users", change, &account); err != nil {
 				return program.Failed(err)
 			}
+
 			fmt.Fprintf(out, "%s is %s\n", account.Name, account.State)
 			if fromStdin {
 				fmt.Fprintln(out, "the password is set")

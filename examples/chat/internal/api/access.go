@@ -17,7 +17,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-// Access decides who a request comes from and what that user may read. It is apart from API
+// Access decides who a request comes from and what that user may read. It is separate from API
 // because the hub needs it, and API needs the hub.
 type Access struct {
 	store    *store.Store
@@ -38,6 +38,7 @@ func NewAccess(node *cluster.Node, master cluster.DB, db *store.Store) (*Access,
 	if err != nil {
 		return nil, err
 	}
+
 	rooms, err := cache.New(cache.Config[store.Room]{Node: node, DB: master, Name: "rooms", Load: db.Room})
 	return &Access{db, sessions, rooms}, err
 }
@@ -62,16 +63,19 @@ func (a *Access) session(r *http.Request) (store.Session, error) {
 	return a.sessionOf(r.Context(), tokenOf(r))
 }
 
+// sessionOf returns the session whose token has the given hash, or errNoSession.
 func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, error) {
 	if token == "" {
 		return store.Session{}, errNoSession
 	}
+
 	limited, cancel := context.WithTimeout(ctx, a.store.Slack.Of(masterWait))
 	session, err := a.sessions.Get(limited, token)
 	cancel()
 	if err != nil && !errors.Is(err, store.ErrNotFound) && ctx.Err() == nil {
 		session, err = a.store.SessionWithoutMaster(ctx, token) // signed-in users can still read
 	}
+
 	if errors.Is(err, store.ErrNotFound) || (err == nil && session.ExpiresAt <= time.Now().UnixMilli()) {
 		err = errNoSession
 	}
@@ -111,6 +115,7 @@ func (a *Access) Authorize(ctx context.Context, who wsfanout.Identity, topic str
 	if topic == roomsTopic || topic == awakeTopic || topic == userPrefix+who.User {
 		return nil
 	}
+
 	id, ok := strings.CutPrefix(topic, roomPrefix)
 	if !ok {
 		return fmt.Errorf("%w: there is no topic %q", wsfanout.ErrForbidden, topic)
@@ -130,10 +135,12 @@ func (a *Access) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Mess
 	if !ok {
 		return nil, nil // the page lists the rooms again
 	}
+
 	missing, complete, err := a.store.Missing(ctx, room, gap.After, gap.Since, fillLimit)
 	if err != nil {
 		return nil, err
 	}
+
 	messages := make([]wsfanout.Message, 0, len(missing))
 	for _, m := range missing {
 		data, err := json.Marshal(m)
@@ -142,6 +149,7 @@ func (a *Access) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Mess
 		}
 		messages = append(messages, wsfanout.Message{ID: m.ID, Topic: topic, Data: data})
 	}
+
 	if !complete {
 		return messages, wsfanout.ErrUnfilled
 	}

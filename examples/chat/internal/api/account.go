@@ -75,12 +75,13 @@ func AccountName(given string) (string, error) {
 
 const nameRule = "a name has 1 to 32 letters a to z, digits, dots, dashes and underscores, and begins with a letter or digit"
 
-// signUp makes an account and signs in.
+// signUp creates an account and signs its user in.
 func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 	var c credentials
-	if !read(w, r, &c) {
+	if !readJSON(w, r, &c) {
 		return
 	}
+
 	if s.LDAP != nil && s.Config().LdapSettings.DisableSignUp {
 		Fail(w, http.StatusForbidden, "accounts cannot be created here: sign in with your directory account")
 		return
@@ -89,9 +90,10 @@ func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusBadRequest, nameRule)
 		return
 	}
-	if !passwordFits(w, c.Password) {
+	if !checkNewPassword(w, c.Password) {
 		return
 	}
+
 	hash, ok := s.hash(w, r, c.Password)
 	if !ok {
 		return
@@ -107,9 +109,9 @@ func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// hashing takes a slot for hashing a password, which needs about 100 ms of CPU, or responds with
-// 503.
-func (s *API) hashing(w http.ResponseWriter, r *http.Request) bool {
+// takeHashSlot takes a slot for hashing a password, which needs about 100 ms of CPU, or responds
+// with 503. The caller frees the slot by receiving from s.passwords.
+func (s *API) takeHashSlot(w http.ResponseWriter, r *http.Request) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), s.store.Slack.Of(passwordWait))
 	defer cancel()
 	select {
@@ -117,28 +119,32 @@ func (s *API) hashing(w http.ResponseWriter, r *http.Request) bool {
 		return true
 	case <-ctx.Done():
 		s.stats.refused.Add(1)
-		later(w, "too many people sign in at this moment: try again")
+		retryLater(w, "too many people sign in at this moment: try again")
 		return false
 	}
 }
 
-// nobody is the hash to compare with for an unknown account, so that the response time reveals
-// nothing.
-var nobody = sync.OnceValue(func() []byte {
+// dummyHash returns the hash to compare with for an unknown account, so that the response time
+// reveals nothing.
+var dummyHash = sync.OnceValue(func() []byte {
 	hash, _ := bcrypt.GenerateFromPassword([]byte(rand.Text()), PasswordCost) // short enough
 	return hash
 })
 
+// signIn checks a password and starts a session. With LDAP, the directory checks the names that
+// have no account yet, and the accounts that belong to it.
 func (s *API) signIn(w http.ResponseWriter, r *http.Request) {
 	var c credentials
-	if !read(w, r, &c) {
+	if !readJSON(w, r, &c) {
 		return
 	}
+
 	user, err := s.userNamed(r.Context(), c.name())
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		s.Broken(w, r, err)
 		return
 	}
+
 	switch {
 	case len(c.name()) > maxLogin:
 		Fail(w, http.StatusUnauthorized, wrongPassword)
@@ -155,15 +161,17 @@ const wrongPassword = "name or password is wrong"
 // attempts, it responds with an error.
 func (s *API) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, password string, code int, wrong string) bool {
 	return s.attempt(w, r, name, func() outcome {
-		if !s.hashing(w, r) {
+		if !s.takeHashSlot(w, r) {
 			return undecided
 		}
-		compared := nobody()
+
+		compared := dummyHash()
 		if hash != "" {
 			compared = []byte(hash)
 		}
 		right := bcrypt.CompareHashAndPassword(compared, []byte(password)) == nil && hash != ""
 		<-s.passwords
+
 		if !right {
 			Fail(w, code, wrong)
 			return failed
@@ -190,6 +198,7 @@ func (s *API) attempt(w http.ResponseWriter, r *http.Request, name string, check
 		ratelimit.Limit{Key: "sign-in both " + name + " " + from, Max: wrongBoth, Interval: time.Minute},
 		ratelimit.Limit{Key: "sign-in from " + from, Max: wrongFrom, Interval: time.Minute},
 		ratelimit.Limit{Key: "sign-in name " + name, Max: wrongName, Interval: time.Minute})
+
 	switch {
 	case err != nil:
 		s.Broken(w, r, err)
@@ -206,9 +215,10 @@ func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.U
 		Current string `json:"current"`
 		New     string `json:"new"`
 	}
-	if !read(w, r, &in) || !passwordFits(w, in.New) {
+	if !readJSON(w, r, &in) || !checkNewPassword(w, in.New) {
 		return
 	}
+
 	user, err := s.store.User(r.Context(), who.Name)
 	if err != nil {
 		s.Broken(w, r, err)
@@ -218,6 +228,7 @@ func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.U
 		Fail(w, http.StatusForbidden, "your password is kept in the directory: change it there")
 		return
 	}
+
 	if !s.passwordIs(w, r, user.Name, user.Password, in.Current, http.StatusForbidden, "the present password is another one") {
 		return
 	}
@@ -225,6 +236,7 @@ func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.U
 	if !ok {
 		return
 	}
+
 	ended, err := s.store.ChangePassword(r.Context(), user, hash, tokenOf(r))
 	switch {
 	case errors.Is(err, store.ErrConflict):
@@ -237,7 +249,8 @@ func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.U
 	}
 }
 
-func passwordFits(w http.ResponseWriter, password string) bool {
+// checkNewPassword reports whether a password has an allowed length, or responds with an error.
+func checkNewPassword(w http.ResponseWriter, password string) bool {
 	if utf8.RuneCountInString(password) < 8 || len(password) > 72 {
 		Fail(w, http.StatusBadRequest, "a password has at least 8 characters and at most 72 bytes")
 		return false
@@ -247,7 +260,7 @@ func passwordFits(w http.ResponseWriter, password string) bool {
 
 // hash hashes a new password, or responds with an error.
 func (s *API) hash(w http.ResponseWriter, r *http.Request, password string) (string, bool) {
-	if !s.hashing(w, r) {
+	if !s.takeHashSlot(w, r) {
 		return "", false
 	}
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), PasswordCost)
@@ -262,13 +275,14 @@ func (s *API) hash(w http.ResponseWriter, r *http.Request, password string) (str
 // demoLogin signs in by name alone, with Deps.Demo. Anyone who can reach the demo may do so.
 func (s *API) demoLogin(w http.ResponseWriter, r *http.Request) {
 	var c credentials
-	if !read(w, r, &c) {
+	if !readJSON(w, r, &c) {
 		return
 	}
 	if !s.isName(c.name()) {
 		Fail(w, http.StatusBadRequest, "a name has 1 to 32 visible characters")
 		return
 	}
+
 	user, err := s.store.CreateUser(r.Context(), c.name(), "")
 	if err == nil || errors.Is(err, store.ErrTaken) {
 		user, err = s.store.User(r.Context(), c.name())
@@ -292,6 +306,7 @@ func (s *API) clientConfig(w http.ResponseWriter, r *http.Request) {
 		MaxFileSize int64       `json:"max_file_size"`
 		User        *store.User `json:"user"` // null: nobody is signed in
 	}{Demo: s.Demo, Version: s.Version, MaxFileSize: s.Config().FileSettings.MaxFileSize}
+
 	session, err := s.Access.session(r)
 	switch {
 	case err == nil:

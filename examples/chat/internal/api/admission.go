@@ -35,6 +35,7 @@ type admission struct {
 func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	full := a.inFlight >= limit
 	held := a.clients[client]
 	share := max(limit/crowdedShare, 1)
@@ -44,12 +45,14 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 		}
 		return false
 	}
+
 	if full {
 		a.crowded = time.Now()
 		if len(a.waiting) >= limit {
 			return false
 		}
 	}
+
 	if a.clients == nil {
 		a.clients = map[string]int{}
 	}
@@ -58,15 +61,18 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 		a.inFlight++
 		return true
 	}
-	turn := make(chan struct{})
-	a.waiting = append(a.waiting, turn)
+
+	granted := make(chan struct{})
+	a.waiting = append(a.waiting, granted)
 	a.mu.Unlock()
 	select {
-	case <-turn:
+	case <-granted:
 	case <-time.After(wait):
 	}
 	a.mu.Lock()
-	i := slices.Index(a.waiting, turn)
+
+	// leave removes the channel from the queue when it hands over a place.
+	i := slices.Index(a.waiting, granted)
 	if i >= 0 {
 		a.waiting = slices.Delete(a.waiting, i, i+1)
 		a.forgetLocked(client)
@@ -86,6 +92,7 @@ func (a *admission) markBusyLocked(client string) {
 	a.busy[client] = time.Now()
 }
 
+// leave ends a request. Its place passes to the request that has waited longest, if there is one.
 func (a *admission) leave(client string, limit int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -118,10 +125,11 @@ func (s *API) bounded(next http.Handler) http.Handler {
 		client := cmp.Or(tokenOf(r), s.clients.network(r))
 		if !s.serving.enter(client, s.Config().ServiceSettings.MaxRequests, admissionWait) {
 			s.stats.refused.Add(1)
-			later(w, "this server is at its request limit: try again")
+			retryLater(w, "this server is at its request limit: try again")
 			return
 		}
 		defer func() { s.serving.leave(client, s.Config().ServiceSettings.MaxRequests) }()
+
 		rc := http.NewResponseController(w)
 		_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // a client that stops reading loses its slot
 		defer func() { _ = rc.SetWriteDeadline(time.Time{}) }()

@@ -70,6 +70,7 @@ func New(d Deps) (*API, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	service := d.Config().ServiceSettings
 	s := &API{
 		Deps:      d,
@@ -81,6 +82,7 @@ func New(d Deps) (*API, error) {
 		pictures:  make(chan struct{}, 2),
 		posting:   quota{window: PostsWindow},
 	}
+
 	s.sessions = s.newSessions()
 	s.routes = s.newRoutes()
 	return s, nil
@@ -128,10 +130,12 @@ func (s *API) newRoutes() http.Handler {
 	calls.HandleFunc("GET /api/v4/rooms/{room}/presence", s.reading(s.presence))
 	calls.HandleFunc("GET /api/v4/search", s.reading(s.search))
 	calls.HandleFunc("POST /api/v4/posts", s.signedIn(s.post))
+
 	limited := s.fileLimiter()
 	calls.HandleFunc("POST /api/v4/files", limited(s.signedIn(s.upload)))
 	calls.HandleFunc("GET /api/v4/files/{key...}", limited(s.signedIn(s.download)))
 	calls.HandleFunc("GET /api/v4/previews/{key...}", limited(s.signedIn(s.preview)))
+
 	calls.HandleFunc("GET /api/v4/extensions", s.signedIn(s.listExtensions))
 	calls.HandleFunc("GET /extensions/{id}/{sum}/{file...}", s.signedIn(s.extensionFile))
 	calls.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) { Fail(w, http.StatusNotFound, "there is no such call") })

@@ -38,6 +38,7 @@ func (s *API) FollowExtensions(ctx context.Context) error {
 			// Pages spread their requests over this many milliseconds.
 			s.notify(ctx, roomsTopic, uuid.NewString(), map[string]any{"type": "extensions", "state": now.State, "within": 100 + s.Hub.Stats().Conns})
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -46,6 +47,7 @@ func (s *API) FollowExtensions(ctx context.Context) error {
 	}
 }
 
+// readExtensions reads the manifests of the enabled extensions, and skips any that it cannot read.
 func (s *API) readExtensions() *extensions {
 	now := extensions{List: []manifest{}}
 	state := sha256.New()
@@ -53,6 +55,7 @@ func (s *API) readExtensions() *extensions {
 		if !e.Enabled {
 			continue
 		}
+
 		text, err := textfile.Read(filepath.Join(e.Path, manifestFile))
 		var m manifest
 		if err == nil {
@@ -62,6 +65,7 @@ func (s *API) readExtensions() *extensions {
 			s.Log.Warn("extension skipped", "id", e.ID, "error", err)
 			continue
 		}
+
 		for _, file := range []*string{&m.Script, &m.Style} {
 			if *file != "" {
 				*file = "/extensions/" + e.ID + "/" + e.SHA256 + "/" + *file
@@ -70,6 +74,7 @@ func (s *API) readExtensions() *extensions {
 		now.List = append(now.List, m)
 		fmt.Fprintln(state, e.ID, e.SHA256)
 	}
+
 	now.State = hex.EncodeToString(state.Sum(nil)[:8])
 	return &now
 }
@@ -77,7 +82,7 @@ func (s *API) readExtensions() *extensions {
 func (s *API) listExtensions(w http.ResponseWriter, _ *http.Request, _ store.User) {
 	now := s.inPages.Load()
 	if now == nil || s.Extensions.Stats().LastSync.IsZero() {
-		later(w, "this server is starting")
+		retryLater(w, "this server is starting")
 		return
 	}
 	Reply(w, http.StatusOK, now)
@@ -92,6 +97,7 @@ func (s *API) extensionFile(w http.ResponseWriter, r *http.Request, _ store.User
 		Fail(w, http.StatusNotFound, "there is no such file, or not yet on this server")
 		return
 	}
+
 	f, err := os.OpenInRoot(e.Path, filepath.FromSlash(name))
 	if err == nil {
 		defer f.Close()
@@ -118,11 +124,13 @@ func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusBadRequest, "the bundle is incomplete")
 		return
 	}
+
 	m, err := readManifest(bundle)
 	if err != nil {
 		Fail(w, http.StatusBadRequest, "this is not an extension: "+err.Error())
 		return
 	}
+
 	e, err := s.Extensions.Install(r.Context(), m.ID, m.Version, bytes.NewReader(bundle), &mirror.InstallOptions{
 		IsUpgrade: func(installed string) bool { return isUpgrade(installed, m.Version) },
 	})
@@ -132,9 +140,10 @@ func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
 		return
 	case err != nil:
 		s.Log.Warn("extension is not installed", "id", m.ID, "version", m.Version, "error", err)
-		later(w, err.Error())
+		retryLater(w, err.Error())
 		return
 	}
+
 	s.Log.Info("extension installed", "id", m.ID, "version", m.Version, "enabled", e.Enabled, "client", r.RemoteAddr)
 	Reply(w, http.StatusOK, Installed{e.ID, e.Version, e.Enabled})
 }

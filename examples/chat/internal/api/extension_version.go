@@ -17,6 +17,7 @@ func isUpgrade(installed, next string) bool {
 	if a == nil || b == nil {
 		return installed != next
 	}
+
 	release := func(numbers string) []string { // 1.0.0 is 1
 		parts := strings.Split(numbers, ".")
 		for len(parts) > 1 && strings.Trim(parts[len(parts)-1], "0") == "" {
@@ -27,6 +28,7 @@ func isUpgrade(installed, next string) bool {
 	if c := slices.CompareFunc(release(a[1]), release(b[1]), compareVersionParts); c != 0 {
 		return c < 0
 	}
+
 	if a[2] == "" || b[2] == "" { // A release is newer than its pre-releases.
 		return a[2] != ""
 	}
@@ -44,6 +46,7 @@ func compareVersionParts(a, b string) int {
 	case isWord(b):
 		return -1
 	}
+
 	a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
 	return cmp.Or(cmp.Compare(len(a), len(b)), strings.Compare(a, b))
 }

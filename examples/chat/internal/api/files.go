@@ -75,6 +75,7 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 	if !s.mayPost(w, user) {
 		return
 	}
+
 	body := newSteady(w, http.MaxBytesReader(w, r.Body, limit))
 	head := make([]byte, headBytes)
 	n, err := io.ReadFull(body, head)
@@ -88,16 +89,20 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 		Fail(w, http.StatusBadRequest, "the file is incomplete")
 		return
 	}
+
 	size := ""
 	if p, ok := pictureOf(head); ok {
 		size = fmt.Sprintf(".%dx%d", p.width, p.height)
 	}
 	name := fileName(r.URL.Query().Get("name"))
 	key, kind := newKey(name, size), kindOf(r.Header.Get("Content-Type"), head)
+
+	// The upload is recorded first, so that RemoveUploads knows every file in the store.
 	if err = s.store.AddFile(r.Context(), key, user.Name); err != nil {
 		s.Broken(w, r, err)
 		return
 	}
+
 	rest := io.MultiReader(bytes.NewReader(head), body)
 	opts := &filestore.PutOptions{Size: max(r.ContentLength, 0), ContentType: kind}
 	if s.Files.Capabilities().Headers {
@@ -118,11 +123,11 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 
 // kindOf returns the content type of a file. It is detected for pictures, and taken from the client
 // otherwise.
-func kindOf(said string, head []byte) string {
+func kindOf(declared string, head []byte) string {
 	if seen := http.DetectContentType(head); strings.HasPrefix(seen, "image/") {
 		return seen
 	}
-	kind, _, err := mime.ParseMediaType(said)
+	kind, _, err := mime.ParseMediaType(declared)
 	if err != nil || strings.HasPrefix(kind, "image/") {
 		return "application/octet-stream"
 	}
@@ -133,6 +138,7 @@ func kindOf(said string, head []byte) string {
 func (s *API) mayRead(w http.ResponseWriter, r *http.Request, user store.User, key string) bool {
 	ctx, cancel := s.untilMasterFails(r.Context())
 	defer cancel()
+
 	f := store.File{}
 	err := store.ErrNotFound
 	if fileKey.MatchString(key) {
@@ -141,6 +147,7 @@ func (s *API) mayRead(w http.ResponseWriter, r *http.Request, user store.User, k
 	if err == nil && (f.Message != "" || f.User != user.Name) {
 		_, err = s.Access.room(ctx, user.Name, f.Room)
 	}
+
 	switch {
 	case errors.Is(err, store.ErrNotFound):
 		Fail(w, http.StatusNotFound, "there is no such file")
@@ -172,10 +179,12 @@ func (s *API) send(w http.ResponseWriter, r *http.Request, key string) {
 		return
 	}
 	defer f.Close()
+
 	kind := f.Object().ContentType
 	if !plain.MatchString(kind) {
 		kind = "application/octet-stream"
 	}
+
 	w.Header().Set("Etag", `"1"`) // A key never has another content, and all releases must agree.
 	filehttp.ServeFile(newSteady(w, nil), r, f, &filehttp.Options{
 		ContentType:  kind,
@@ -194,7 +203,7 @@ func (s *API) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
 			defer inFlight.Add(-1)
 			if all := int64(s.Config().ServiceSettings.MaxRequests); inFlight.Add(1) > all-all/4 {
 				s.stats.refused.Add(1)
-				later(w, "this server is busy with other files: try again")
+				retryLater(w, "this server is busy with other files: try again")
 				return
 			}
 			next(w, r)
@@ -214,6 +223,7 @@ func (s *API) RemoveUploads(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		for _, key := range keys {
 			for _, k := range []string{key, previewKey(key)} { // makePreview relies on this order.
 				if err := s.Files.Delete(ctx, k); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -224,6 +234,7 @@ func (s *API) RemoveUploads(ctx context.Context) error {
 				return err
 			}
 		}
+
 		if len(keys) < batch {
 			return nil
 		}

@@ -39,6 +39,7 @@ func (s *API) listMessages(w http.ResponseWriter, r *http.Request, user store.Us
 	if !ok3 || !s.inRoom(w, r, user, r.PathValue("room")) {
 		return
 	}
+
 	var list []store.Message
 	var err error
 	if before == 0 && after == 0 {
@@ -53,7 +54,7 @@ func (s *API) listMessages(w http.ResponseWriter, r *http.Request, user store.Us
 	Reply(w, http.StatusOK, list)
 }
 
-// search looks in one room, or in all that the user may be in.
+// search searches one room, or all that the user may enter.
 func (s *API) search(w http.ResponseWriter, r *http.Request, user store.User) {
 	text, room := r.URL.Query().Get("q"), r.URL.Query().Get("room")
 	if text == "" || utf8.RuneCountInString(text) > 200 || !utf8.ValidString(text) {
@@ -64,6 +65,7 @@ func (s *API) search(w http.ResponseWriter, r *http.Request, user store.User) {
 	if !ok || (room != "" && !s.inRoom(w, r, user, room)) {
 		return
 	}
+
 	find := s.store.Search
 	if s.Search != nil && s.Config().ElasticsearchSettings.EnableSearching {
 		find = s.Search.Search

@@ -51,6 +51,7 @@ func readManifest(bundle []byte) (m manifest, err error) {
 	if err != nil {
 		return m, errors.New("it is no tar archive compressed with gzip: make it with `tar -czf NAME.tar.gz -C FOLDER .`")
 	}
+
 	var text []byte
 	files := map[string]bool{}
 	for t := tar.NewReader(io.LimitReader(z, MaxUnpacked+MaxEntries*4096)); ; {
@@ -61,6 +62,7 @@ func readManifest(bundle []byte) (m manifest, err error) {
 		if err != nil {
 			return m, fmt.Errorf("it is damaged, or larger than %d MiB: %w", MaxUnpacked>>20, err)
 		}
+
 		name := strings.TrimPrefix(h.Name, "./")
 		files[name] = h.Typeflag == tar.TypeReg
 		if name == manifestFile {
@@ -69,12 +71,14 @@ func readManifest(bundle []byte) (m manifest, err error) {
 			}
 		}
 	}
+
 	if text == nil {
 		return m, errors.New("it has no " + manifestFile + " at its top: make it with `tar -czf NAME.tar.gz -C FOLDER .`")
 	}
 	if text, err = textfile.DecodeStrict(text); err != nil {
 		return m, fmt.Errorf("%s: %w", manifestFile, err)
 	}
+
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&m); err != nil {
@@ -93,6 +97,7 @@ func repeatedKey(d *json.Decoder) string {
 	if _, nested := open.(json.Delim); !nested {
 		return ""
 	}
+
 	seen := map[string]bool{}
 	for d.More() {
 		if open == json.Delim('{') {
@@ -107,6 +112,7 @@ func repeatedKey(d *json.Decoder) string {
 			return key
 		}
 	}
+
 	_, _ = d.Token() // the closing delimiter
 	return ""
 }
@@ -115,6 +121,7 @@ func repeatedKey(d *json.Decoder) string {
 func (m *manifest) validate(files map[string]bool) error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(manifestFile+": "+format, args...)) }
+
 	if !extensionID.MatchString(m.ID) {
 		bad("id %q: use 1 to 64 of a to z, 0 to 9, dot, underline and dash, the first a letter or digit", m.ID)
 	}
@@ -124,6 +131,7 @@ func (m *manifest) validate(files map[string]bool) error {
 	if n := utf8.RuneCountInString(m.Name); n < 1 || n > 64 || utf8.RuneCountInString(m.About) > 500 {
 		bad("name has 1 to 64 characters, and about at most 500")
 	}
+
 	if len(m.Commands) > maxCommands {
 		bad("it has %d commands: %d are the most", len(m.Commands), maxCommands)
 	}
@@ -132,6 +140,7 @@ func (m *manifest) validate(files map[string]bool) error {
 			bad("command %q: a name has 1 to 32 of a to z, 0 to 9 and dash, and its text 1 to %d characters", name, maxText)
 		}
 	}
+
 	for kind, file := range map[string]string{".js": m.Script, ".css": m.Style} {
 		if file != "" && (!files[file] || path.Ext(file) != kind) {
 			bad("%q is no file of the bundle whose name ends with %s", file, kind)
@@ -140,5 +149,6 @@ func (m *manifest) validate(files map[string]bool) error {
 	if len(m.Commands) == 0 && m.Script == "" && m.Style == "" {
 		bad("it adds nothing: give commands, a script or a style")
 	}
+
 	return errors.Join(errs...)
 }

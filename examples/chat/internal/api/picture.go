@@ -23,17 +23,17 @@ import (
 )
 
 const (
-	maxPixels     = 25_000_000 // of a picture that is made smaller: 100 MB of memory
+	maxPixels     = 25_000_000 // of a picture that gets a preview: 100 MB of memory
 	maxPicture    = 32 << 20   // bytes of its file
 	previewWidth  = 840
 	previewHeight = 640
-	previewWait   = 10 * time.Second // for others to be made
+	previewWait   = 10 * time.Second // for a slot, while other previews are being made
 )
 
 // picture describes an image, with its dimensions as it is displayed.
 type picture struct {
 	width, height int
-	turn          int // orientation as in EXIF: 1 is upright
+	orientation   int // orientation as in EXIF: 1 is upright
 }
 
 // pictureOf reports false if the file is not a picture, or is too large for a preview.
@@ -42,11 +42,12 @@ func pictureOf(head []byte) (picture, bool) {
 	if err != nil || c.Width < 1 || c.Height < 1 || c.Width > 30_000 || c.Height > 30_000 || c.Width*c.Height > maxPixels {
 		return picture{}, false
 	}
-	p := picture{width: c.Width, height: c.Height, turn: 1}
+
+	p := picture{width: c.Width, height: c.Height, orientation: 1}
 	if format == "jpeg" {
-		p.turn = orientation(head)
+		p.orientation = orientation(head)
 	}
-	if p.turn > 4 { // lies on its side
+	if p.orientation > 4 { // The file has the picture on its side.
 		p.width, p.height = p.height, p.width
 	}
 	return p, true
@@ -68,10 +69,12 @@ func orientation(b []byte) int {
 	return 1
 }
 
+// tiffOrientation returns the tag Orientation (0x0112) of the first directory in EXIF data, or 1.
 func tiffOrientation(b []byte) int {
 	if len(b) < 8 {
 		return 1
 	}
+
 	var order binary.ByteOrder = binary.BigEndian
 	if b[0] == 'I' {
 		order = binary.LittleEndian
@@ -80,6 +83,7 @@ func tiffOrientation(b []byte) int {
 	if at+2 > uint64(len(b)) {
 		return 1
 	}
+
 	fields := b[at+2:]
 	for range order.Uint16(b[at:]) {
 		if len(fields) < 12 {
@@ -107,8 +111,9 @@ func Preview(file []byte) (small []byte, kind string, err error) {
 	if err != nil {
 		return nil, "", fmt.Errorf("decode: %w", err)
 	}
+
 	b := src.Bounds()
-	if p.turn > 4 {
+	if p.orientation > 4 {
 		b.Max = b.Min.Add(image.Pt(b.Dy(), b.Dx()))
 	}
 	w, h := b.Dx(), b.Dy()
@@ -118,12 +123,14 @@ func Preview(file []byte) (small []byte, kind string, err error) {
 	if h > previewHeight {
 		w, h = max(1, w*previewHeight/h), previewHeight
 	}
-	if p.turn > 4 {
+	if p.orientation > 4 {
 		w, h = h, w // as the file has it
 	}
+
 	dst := image.NewRGBA(image.Rect(0, 0, w, h))
 	draw.BiLinear.Scale(dst, dst.Bounds(), src, src.Bounds(), draw.Src, nil)
-	upright := turned(dst, p.turn)
+	upright := makeUpright(dst, p.orientation)
+
 	var out bytes.Buffer
 	if upright.Opaque() {
 		return encoded(&out, "image/jpeg", jpeg.Encode(&out, upright, &jpeg.Options{Quality: 82}))
@@ -135,20 +142,22 @@ func encoded(out *bytes.Buffer, kind string, err error) ([]byte, string, error) 
 	return out.Bytes(), kind, err
 }
 
-// turned is the picture upright.
-func turned(src *image.RGBA, turn int) *image.RGBA {
-	if turn == 1 {
+// makeUpright returns src as it is displayed, given its EXIF orientation.
+func makeUpright(src *image.RGBA, orientation int) *image.RGBA {
+	if orientation == 1 {
 		return src
 	}
+
 	w, h := src.Rect.Dx(), src.Rect.Dy()
 	dst := image.NewRGBA(image.Rect(0, 0, w, h))
-	if turn > 4 {
+	if orientation > 4 {
 		dst = image.NewRGBA(image.Rect(0, 0, h, w))
 	}
+
 	for y := range h {
 		for x := range w {
 			var at image.Point
-			switch turn {
+			switch orientation {
 			case 2:
 				at = image.Pt(w-1-x, y)
 			case 3:
@@ -183,6 +192,7 @@ func (s *API) preview(w http.ResponseWriter, r *http.Request, user store.User) {
 		Fail(w, http.StatusNotFound, "the file has no preview")
 		return
 	}
+
 	there, err := s.Files.Exists(r.Context(), previewKey(key))
 	if err == nil && !there {
 		err = s.makePreview(r.Context(), key)
@@ -199,6 +209,7 @@ func (s *API) preview(w http.ResponseWriter, r *http.Request, user store.User) {
 
 var errNoPreview = errors.New("no preview")
 
+// makePreview stores the preview of a picture, unless it exists by the time a slot is free.
 func (s *API) makePreview(ctx context.Context, key string) error {
 	waiting, cancel := context.WithTimeout(ctx, s.store.Slack.Of(previewWait))
 	defer cancel()
@@ -208,9 +219,11 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 	case <-waiting.Done():
 		return waiting.Err()
 	}
+
 	if there, err := s.Files.Exists(ctx, previewKey(key)); err != nil || there {
 		return err
 	}
+
 	o, err := s.Files.Stat(ctx, key)
 	if err != nil {
 		return err
@@ -218,6 +231,7 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 	if o.Size > maxPicture {
 		return errNoPreview
 	}
+
 	file, err := s.Files.ReadFile(ctx, key)
 	if err != nil {
 		return err
@@ -226,6 +240,7 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoPreview, err)
 	}
+
 	_, err = s.Files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{
 		ContentType: kind,
 		Filename:    o.Filename(),
@@ -234,6 +249,7 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 	if err != nil && !errors.Is(err, fs.ErrExist) { // Another server may have made it.
 		return err
 	}
+
 	// If the picture was removed meanwhile, nothing else would remove its preview.
 	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), s.store.Slack.Of(previewWait))
 	defer cancel()

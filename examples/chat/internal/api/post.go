@@ -19,8 +19,9 @@ import (
 const (
 	maxText        = 4000 // characters
 	publishTimeout = 5 * time.Second
-	// An older message has been published, or its client has given up. This is shorter than the hub
-	// remembers IDs, so a republished message is delivered once.
+	// republishFor is the age up to which a repeated message is published again. An older one has
+	// been published, or its client has given up. The hub remembers IDs for longer than this, so a
+	// republished message is delivered once.
 	republishFor = 4 * time.Minute
 	maxPosts     = 50
 )
@@ -40,7 +41,8 @@ type postRequest struct {
 	Number int64  `json:"n"`
 }
 
-func (p *postRequest) fault() string {
+// problem returns why the request is invalid, or "".
+func (p *postRequest) problem() string {
 	switch {
 	case !messageID.MatchString(p.ID):
 		return "id has 1 to 64 letters, digits, dots, colons, dashes and underscores; make a new one for each message"
@@ -74,16 +76,17 @@ type postReply struct {
 // post stores and publishes a message in one transaction. A client may repeat it with the same ID.
 func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in postRequest
-	if !read(w, r, &in) {
+	if !readJSON(w, r, &in) {
 		return
 	}
-	if fault := in.fault(); fault != "" {
-		Fail(w, http.StatusBadRequest, fault)
+	if problem := in.problem(); problem != "" {
+		Fail(w, http.StatusBadRequest, problem)
 		return
 	}
 	if !s.inRoom(w, r, user, in.Room) || !s.mayPost(w, user) {
 		return
 	}
+
 	m, added, err := s.store.AddMessage(r.Context(), store.Message{
 		ID:     in.ID,
 		Room:   in.Room,
@@ -110,12 +113,14 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 		s.Broken(w, r, err)
 		return
 	}
+
 	response := postReply{ID: m.ID, Seq: m.Seq, At: m.At}
 	code := http.StatusCreated
 	if !added {
 		s.stats.repeats.Add(1)
 		code = http.StatusOK
 	}
+
 	if added || time.Since(time.UnixMilli(m.At)) < republishFor {
 		data, err := json.Marshal(m)
 		if err != nil {
@@ -133,6 +138,7 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 		response.Copies = pos.Copies
 		response.Home = s.Hub.Home(roomPrefix + m.Room)
 	}
+
 	s.stats.posts.Add(1)
 	s.wrote(w, r)
 	Reply(w, code, response)
@@ -159,8 +165,8 @@ func (s *API) awaitDelivery(ctx context.Context, topic string, data []byte, id s
 	return s.Hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
 }
 
-// publish continues if the client disconnects, because stored data must be delivered even without a
-// repeat.
+// publish publishes data that is already stored. It continues if the client disconnects, because
+// the data must be delivered even if the client does not repeat its request.
 func (s *API) publish(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.store.Slack.Of(publishTimeout))
 	defer cancel()

@@ -39,10 +39,12 @@ func (s *API) inSession(fn http.HandlerFunc) http.HandlerFunc {
 		if c, err := r.Cookie(masterCookie); err == nil && (c.Value != hasToken || noToken != nil) {
 			r = r.WithContext(dbrouter.UseMaster(r.Context()))
 		}
+
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		// A read gets no new token, even if it queries the master. If that master failed soon
 		// afterwards, no replica might ever satisfy the token.
 		ctx := dbrouter.WithToken(r.Context(), r.Header.Get(dbrouter.TokenHeader))
@@ -62,6 +64,7 @@ func (s *API) wrote(w http.ResponseWriter, r *http.Request) {
 	if len(s.DB.Stats().Sources) == 1 {
 		value = "1" // without replicas, the response gets no token
 	}
+
 	http.SetCookie(w, &http.Cookie{
 		Name:     masterCookie,
 		Value:    value,

@@ -25,6 +25,7 @@ func (s *API) refusalLog(message, remedy string) func(*http.Request) {
 func (s *API) SameOrigin(next http.Handler) http.Handler {
 	const remedy = "have the proxy pass Host unchanged, with its port, or set ServiceSettings.SiteURL"
 	log := s.refusalLog("cross-origin request refused", remedy)
+
 	protection := http.NewCrossOriginProtection()
 	for _, o := range s.service.Origins() {
 		_ = protection.AddTrustedOrigin(o) // Validate has seen it

@@ -19,8 +19,8 @@ func Fail(w http.ResponseWriter, code int, message string) {
 	Reply(w, code, map[string]string{"message": message})
 }
 
-// later asks the client to repeat the request.
-func later(w http.ResponseWriter, message string) {
+// retryLater responds with status 503, which asks the client to repeat the request.
+func retryLater(w http.ResponseWriter, message string) {
 	w.Header().Set("Retry-After", "1")
 	Fail(w, http.StatusServiceUnavailable, message)
 }
@@ -30,15 +30,16 @@ func (s *API) Broken(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() == nil {
 		s.Log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "error", err)
 	}
-	later(w, "that did not work just now: try again")
+	retryLater(w, "that did not work just now: try again")
 }
 
-// read decodes a JSON body, or responds with an error.
-func read(w http.ResponseWriter, r *http.Request, v any) bool {
+// readJSON decodes a JSON body, or responds with an error.
+func readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
 	if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";"); kind != "application/json" {
 		Fail(w, http.StatusUnsupportedMediaType, "send application/json")
 		return false
 	}
+
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(v)
 	var large *http.MaxBytesError
 	switch {

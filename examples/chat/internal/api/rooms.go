@@ -27,14 +27,16 @@ func (s *API) createRoom(w http.ResponseWriter, r *http.Request, user store.User
 	var in struct {
 		Name string `json:"name"`
 	}
-	if !read(w, r, &in) {
+	if !readJSON(w, r, &in) {
 		return
 	}
+
 	in.Name = strings.Join(strings.Fields(in.Name), " ")
 	if n := utf8.RuneCountInString(in.Name); n == 0 || n > 64 || !utf8.ValidString(in.Name) || strings.ContainsRune(in.Name, 0) {
 		Fail(w, http.StatusBadRequest, "a room's name has 1 to 64 characters")
 		return
 	}
+
 	most := store.MaxRoomsPerUser
 	if s.Demo {
 		most = store.MaxRooms
@@ -51,6 +53,7 @@ func (s *API) createRoom(w http.ResponseWriter, r *http.Request, user store.User
 		s.Broken(w, r, err)
 		return
 	}
+
 	s.notify(r.Context(), roomsTopic, room.ID, room)
 	s.wrote(w, r)
 	Reply(w, http.StatusCreated, room)
@@ -67,10 +70,10 @@ func (s *API) notify(ctx context.Context, topic, id string, what any) {
 	}
 }
 
-// createDirect opens the room of the user and another one.
+// createDirect opens the direct room of the user and another user.
 func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in credentials
-	if !read(w, r, &in) {
+	if !readJSON(w, r, &in) {
 		return
 	}
 	if !s.mayPost(w, user) {
@@ -80,6 +83,7 @@ func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.Us
 		Fail(w, http.StatusBadRequest, "that is you: write to somebody else")
 		return
 	}
+
 	other, err := s.userNamed(r.Context(), in.name())
 	var room store.Room
 	if err == nil {
@@ -93,6 +97,7 @@ func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.Us
 		s.Broken(w, r, err)
 		return
 	}
+
 	for _, name := range []string{user.Name, other.Name} {
 		s.notify(r.Context(), userPrefix+name, room.ID, room.For(name))
 	}
@@ -100,7 +105,7 @@ func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.Us
 	Reply(w, http.StatusCreated, room.For(user.Name))
 }
 
-// names helps to find people to write to.
+// names responds with up to 20 user names that begin with ?q=.
 func (s *API) names(w http.ResponseWriter, r *http.Request, _ store.User) {
 	prefix := normalName(r.URL.Query().Get("q"))
 	if !s.isName(prefix) {
@@ -133,13 +138,14 @@ func (s *API) markRead(w http.ResponseWriter, r *http.Request, user store.User) 
 		Seq int64 `json:"seq"`
 	}
 	room := r.PathValue("room")
-	if !read(w, r, &in) || !s.inRoom(w, r, user, room) {
+	if !readJSON(w, r, &in) || !s.inRoom(w, r, user, room) {
 		return
 	}
 	if in.Seq < 0 {
 		Fail(w, http.StatusBadRequest, "seq is that of a message")
 		return
 	}
+
 	seq, err := s.store.MarkRead(r.Context(), user.Name, room, in.Seq)
 	if err != nil {
 		s.Broken(w, r, err)
@@ -147,6 +153,7 @@ func (s *API) markRead(w http.ResponseWriter, r *http.Request, user store.User) 
 	}
 	s.wrote(w, r)
 	w.WriteHeader(http.StatusNoContent)
+
 	data, err := json.Marshal(map[string]any{"type": "read", "room": room, "seq": seq})
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), s.store.Slack.Of(publishTimeout))
@@ -154,7 +161,8 @@ func (s *API) markRead(w http.ResponseWriter, r *http.Request, user store.User) 
 		_, err = s.Hub.Publish(ctx, userPrefix+user.Name, data, &wsfanout.PublishOptions{Ephemeral: true})
 	}
 	if err != nil {
-		s.Log.Debug("notifying pages of a read position failed", "user", user.Name, "error", err) // they ask when they connect
+		// Pages load the positions again when they connect.
+		s.Log.Debug("notifying pages of a read position failed", "user", user.Name, "error", err)
 	}
 }
 
@@ -174,6 +182,7 @@ func (s *API) presence(w http.ResponseWriter, r *http.Request, user store.User) 
 	if !s.inRoom(w, r, user, room) {
 		return
 	}
+
 	here, err := s.present.Get(r.Context(), roomPrefix+room)
 	var awake []string
 	if err == nil {
@@ -183,6 +192,7 @@ func (s *API) presence(w http.ResponseWriter, r *http.Request, user store.User) 
 		s.Broken(w, r, err)
 		return
 	}
+
 	response := struct {
 		Count int           `json:"count"`
 		Users []presentUser `json:"users"`

@@ -22,11 +22,14 @@ const (
 
 var errNoSession = errors.New("sign in first")
 
+// startSession creates a session for an authenticated user, and responds with its cookie. It
+// revokes the sessions that had to make room.
 func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.User, code int) {
 	if user.Deactivated() {
 		Fail(w, http.StatusUnauthorized, "this account is deactivated: ask the operator")
 		return
 	}
+
 	token := rand.Text()
 	expires := time.Now().Add(settings.SessionLength)
 	ended, err := s.store.AddSession(r.Context(), hashed(token), user, expires)
@@ -38,6 +41,7 @@ func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.Us
 		s.Broken(w, r, err)
 		return
 	}
+
 	s.Revoke(r.Context(), user, ended)
 	s.wrote(w, r)
 	http.SetCookie(w, s.cookie(r, token, expires))
@@ -50,11 +54,13 @@ func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
 	if len(tokens) == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.store.Slack.Of(revokeLimit))
 	defer cancel()
 	if err := s.Access.sessions.Invalidate(ctx, tokens...); err != nil {
 		s.Log.Warn("a server may accept ended sessions for another minute", "user", user.Name, "error", err)
 	}
+
 	for _, token := range tokens {
 		if err := s.Hub.Revoke(ctx, user.Name, token); err != nil {
 			s.Log.Warn("sockets of an ended session are not closed", "user", user.Name, "error", err)
@@ -107,7 +113,7 @@ func (s *API) signedOut(w http.ResponseWriter, r *http.Request, err error) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// signedIn is for calls that need a session.
+// signedIn wraps the handler of a call that needs a session.
 func (s *API) signedIn(fn func(w http.ResponseWriter, r *http.Request, user store.User)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		session, err := s.Access.session(r)

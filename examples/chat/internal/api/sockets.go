@@ -32,6 +32,7 @@ func (s *API) OnMessage(ctx context.Context, c *wsfanout.Conn, topic string, dat
 	if err := s.Access.Authorize(ctx, c.Identity(), topic); err != nil {
 		return err
 	}
+
 	out, err := json.Marshal(map[string]string{"type": "typing", "user": c.Identity().User})
 	if err != nil {
 		return err

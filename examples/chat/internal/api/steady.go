@@ -22,7 +22,8 @@ func newSteady(w http.ResponseWriter, body io.Reader) *steady {
 	return &steady{ResponseWriter: w, body: body, began: time.Now()}
 }
 
-func (s *steady) more(n int) {
+// extendDeadlines counts n more bytes, each of which moves the deadlines by its time at minRate.
+func (s *steady) extendDeadlines(n int) {
 	s.moved += int64(n)
 	until := s.began.Add(writeTimeout + time.Duration(s.moved)*time.Second/minRate)
 	rc := http.NewResponseController(s.ResponseWriter)
@@ -31,7 +32,7 @@ func (s *steady) more(n int) {
 }
 
 func (s *steady) Write(b []byte) (int, error) {
-	s.more(len(b))
+	s.extendDeadlines(len(b))
 	return s.ResponseWriter.Write(b)
 }
 
@@ -43,9 +44,10 @@ func (s *steady) ReadFrom(r io.Reader) (written int64, err error) {
 	if !ok {
 		return io.Copy(struct{ io.Writer }{s}, r)
 	}
+
 	for all.N > 0 {
 		want := min(all.N, chunk)
-		s.more(int(want))
+		s.extendDeadlines(int(want))
 		// sendfile finds a file inside one LimitedReader, but not inside two.
 		n, err := io.CopyN(s.ResponseWriter, all.R, want)
 		written, all.N = written+n, all.N-n
@@ -61,6 +63,6 @@ func (s *steady) ReadFrom(r io.Reader) (written int64, err error) {
 
 func (s *steady) Read(b []byte) (int, error) {
 	n, err := s.body.Read(b)
-	s.more(n)
+	s.extendDeadlines(n)
 	return n, err
 }

@@ -28,6 +28,7 @@ func accountOf(u store.User) Account {
 	case u.FromFile():
 		a.Source = "file"
 	}
+
 	switch {
 	case u.Deactivated():
 		a.State = "deactivated"
@@ -52,11 +53,13 @@ func (s *API) ListAccounts(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusBadRequest, "after is not a name: give the last name of the previous page")
 		return
 	}
+
 	users, err := s.store.Accounts(r.Context(), after, AccountPage)
 	if err != nil {
 		s.Broken(w, r, err)
 		return
 	}
+
 	list := make([]Account, len(users))
 	for i, u := range users {
 		list[i] = accountOf(u)
@@ -68,9 +71,10 @@ func (s *API) ListAccounts(w http.ResponseWriter, r *http.Request) {
 // must have authorized the request.
 func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 	var in AccountChange
-	if !read(w, r, &in) {
+	if !readJSON(w, r, &in) {
 		return
 	}
+
 	ctx := r.Context()
 	u, err := s.userNamed(ctx, normalName(in.Name))
 	switch {
@@ -81,6 +85,7 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 		s.Broken(w, r, err)
 		return
 	}
+
 	var ended []string
 	switch in.Action {
 	case "activate", "deactivate":
@@ -90,7 +95,7 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 			Fail(w, http.StatusConflict, fmt.Sprintf("the password of %q is kept in the directory: change it there", u.Name))
 			return
 		}
-		if !passwordFits(w, in.Password) {
+		if !checkNewPassword(w, in.Password) {
 			return
 		}
 		hash, ok := s.hash(w, r, in.Password)
@@ -111,6 +116,7 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusBadRequest, "the action is not deactivate, activate, reset-password or link")
 		return
 	}
+
 	if err == nil {
 		if in.Action != "activate" {
 			s.RevokeAll(ctx, u, ended)

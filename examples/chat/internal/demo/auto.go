@@ -73,6 +73,7 @@ func scripted(ctx context.Context, o options, l loadOptions, wants faults) (err 
 	if err != nil {
 		return err
 	}
+
 	if c.db == nil {
 		wants.databases = nil
 	}
@@ -82,6 +83,7 @@ func scripted(ctx context.Context, o options, l loadOptions, wants faults) (err 
 		c.temp = false // Keep the logs.
 		fmt.Println("logs and database are kept in", c.dir)
 	}
+
 	err = errors.Join(err, c.close())
 	line, jsonErr := json.Marshal(s.v)
 	if jsonErr != nil {
@@ -99,6 +101,7 @@ func (s *script) run(ctx context.Context, l loadOptions) error {
 		return err
 	}
 	s.noteLeader(ctx)
+
 	load, err := startLoad(ctx, s.c.url, l)
 	if err != nil {
 		return err
@@ -107,6 +110,7 @@ func (s *script) run(ctx context.Context, l loadOptions) error {
 	s.load = load
 	fmt.Printf("%d nodes, %s, %d rooms, %d sockets, %d messages/s for %s\n", len(s.c.nodes), s.c.storage(), l.rooms, l.sockets, l.rate, l.duration)
 	fmt.Println("console:", s.c.consoleURL())
+
 	end := time.Now().Add(l.duration)
 	for time.Now().Before(end) || s.v.HomesKilled < s.wants.partitionLeaders || s.v.LeadersKilled < s.wants.leaders || s.v.Databases < len(s.wants.databases) {
 		if time.Now().After(end.Add(overtime)) {
@@ -125,6 +129,7 @@ func (s *script) run(ctx context.Context, l loadOptions) error {
 			s.v.Databases++
 		}
 	}
+
 	err = load.finish(ctx)
 	s.judge()
 	return err
@@ -135,6 +140,7 @@ func (s *script) round(ctx context.Context) error {
 	if err := backoff.Sleep(ctx, killInterval); err != nil {
 		return err
 	}
+
 	topics := s.load.topics()
 	victim, id, led, leads, err := s.choose(ctx, topics)
 	for end := time.Now().Add(startTimeout); err != nil && time.Now().Before(end); victim, id, led, leads, err = s.choose(ctx, topics) {
@@ -146,6 +152,7 @@ func (s *script) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s.victims++
 	killed := time.Now()
 	if err := victim.kill(); err != nil {
@@ -158,6 +165,7 @@ func (s *script) round(ctx context.Context) error {
 	if leads {
 		s.v.LeadersKilled++
 	}
+
 	if len(led) > 0 {
 		select {
 		case at := <-first:
@@ -168,16 +176,19 @@ func (s *script) round(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+
 	if err := s.c.waitSettled(ctx, takeoverTimeout); err != nil {
 		return fmt.Errorf("after the death of %s: %w", victim.name, err)
 	}
 	settled := time.Since(killed)
 	s.noteLeader(ctx)
+
 	what := fmt.Sprintf("home of %d of %d rooms", len(led), len(topics))
 	if leads {
 		what += " and leader"
 	}
 	fmt.Printf("killed %s, %s: topics taken over and copied again after %s\n", victim.name, what, settled.Round(time.Millisecond))
+
 	if err := victim.start(ctx); err != nil {
 		return err
 	}
@@ -189,11 +200,12 @@ func (s *script) round(ctx context.Context) error {
 }
 
 // choose picks the next node to kill. In every second round it is the leader, until enough leaders
-// were killed. Otherwise it is the partition leader of each room in turn.
+// were killed. Otherwise it is the partition leader of one room after another.
 func (s *script) choose(ctx context.Context, topics []string) (victim *process, id string, led []string, leads bool, err error) {
 	views := s.c.views(ctx, topics...)
 	topic := topics[s.victims%len(topics)]
 	leader := s.v.LeadersKilled < s.wants.leaders && s.victims%2 == 1
+
 	for p, v := range views {
 		if (leader && v.Leader == v.ID) || (!leader && v.Home[topic] == v.ID) {
 			victim = p
@@ -225,11 +237,13 @@ func (s *script) noteLeader(ctx context.Context) {
 	}
 }
 
+// judge fills in the verdict from the load's results.
 func (s *script) judge() {
 	counts := s.load.tally.Count()
 	for _, e := range counts.Examples {
 		fmt.Println("fault:", e)
 	}
+
 	v := &s.v
 	v.Published = counts.Published
 	v.Acknowledged = counts.Acknowledged
@@ -239,9 +253,11 @@ func (s *script) judge() {
 	v.Disordered = counts.Disordered
 	v.Files = len(s.load.files)
 	v.GapsReported = s.load.gaps()
+
 	v.Failover = medianAndMax{P50: quantile(s.failovers, 0.5), Max: quantile(s.failovers, 1)}
 	reconnects := s.load.reconnects()
 	v.Reconnect = medianAndP99{P50: quantile(reconnects, 0.5), P99: quantile(reconnects, 0.99)}
+
 	v.OK = v.Published > 0 && v.Acknowledged == v.Published && v.Delivered > 0 &&
 		v.Lost == 0 && v.Duplicates == 0 && v.Disordered == 0 && v.GapsReported == 0 &&
 		v.Databases == len(s.wants.databases) && v.HomesKilled >= s.wants.partitionLeaders && v.LeadersKilled >= s.wants.leaders

@@ -25,6 +25,7 @@ func (s *script) breakDatabase(ctx context.Context, keys []string) error {
 		if strings.HasPrefix(key, "k ") && s.c.db.primaryGone() {
 			continue // No write can succeed until a replica is promoted.
 		}
+
 		select {
 		case at := <-s.load.firstAck(s.load.topics(), time.Now()):
 			if i > 0 && strings.HasPrefix(key, "m ") {
@@ -36,6 +37,7 @@ func (s *script) breakDatabase(ctx context.Context, keys []string) error {
 			return ctx.Err()
 		}
 	}
+
 	if err := s.c.waitSettled(ctx, startTimeout); err != nil {
 		return fmt.Errorf("after %q: %w", strings.Join(keys, ", "), err)
 	}

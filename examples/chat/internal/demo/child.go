@@ -25,9 +25,11 @@ func runNode(path string) int {
 	stop := make(chan struct{})
 	var once sync.Once
 	end := func() { once.Do(func() { close(stop) }) }
+
 	term := make(chan os.Signal, 1)
 	signal.Notify(term, syscall.SIGTERM)
 	go func() { <-term; end() }()
+
 	go func() {
 		lines := bufio.NewScanner(os.Stdin)
 		for lines.Scan() {
@@ -42,6 +44,7 @@ func runNode(path string) int {
 		}
 		os.Exit(3) // the supervisor is gone
 	}()
+
 	err := server.Run(context.Background(), stop, settings.Source{Path: path, Env: os.Environ()}, server.Options{
 		Network: network,
 		Demo:    true,

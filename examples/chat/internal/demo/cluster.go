@@ -67,6 +67,7 @@ func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
 			err = errors.Join(err, c.close())
 		}
 	}()
+
 	if c.dir, err = filepath.Abs(c.dir); err != nil {
 		return nil, err
 	}
@@ -76,6 +77,7 @@ func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
 	if err := c.startStorage(ctx, o); err != nil {
 		return nil, err
 	}
+
 	l, err := listen(o.addr)
 	if err != nil {
 		return nil, err
@@ -86,6 +88,7 @@ func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
 		return nil, err
 	}
 	c.serve(l)
+
 	errs := make([]error, len(c.nodes))
 	var wg sync.WaitGroup
 	for i, p := range c.nodes {
@@ -107,6 +110,7 @@ func (c *demoCluster) startStorage(ctx context.Context, o options) error {
 	if o.files == "s3" {
 		c.s3, s3Err = newObjects(c.dir)
 	}
+
 	err := errors.Join(dbErr, s3Err)
 	if err == nil && c.db != nil {
 		err = c.db.start(ctx)
@@ -126,6 +130,7 @@ func listen(addr string) (net.Listener, error) {
 	if err == nil {
 		return l, nil
 	}
+
 	h, _, splitErr := net.SplitHostPort(addr)
 	if splitErr != nil {
 		return nil, fmt.Errorf("-addr %q is not host:port: give one like 127.0.0.1:8080", addr)
@@ -142,6 +147,7 @@ func (c *demoCluster) configure(n int) error {
 	if err != nil {
 		return err
 	}
+
 	database := map[string]any{"DriverName": "sqlite", "DataSource": "file:" + filepath.Join(c.dir, "chat.db")}
 	if c.db != nil {
 		database = c.db.settings()
@@ -150,6 +156,7 @@ func (c *demoCluster) configure(n int) error {
 	if c.s3 != nil {
 		files = c.s3.settings()
 	}
+
 	var ports [][2]int
 	for i := range n {
 		var pair [2]int
@@ -162,6 +169,7 @@ func (c *demoCluster) configure(n int) error {
 		}
 		ports = append(ports, pair)
 	}
+
 	for i, pair := range ports {
 		name := fmt.Sprintf("node%d", i+1)
 		config, log := nodeDir(c.dir, i+1)
@@ -179,6 +187,7 @@ func (c *demoCluster) configure(n int) error {
 		if err != nil {
 			return err
 		}
+
 		if err := os.WriteFile(config, text, 0o600); err != nil {
 			return err
 		}
@@ -212,9 +221,11 @@ func (c *demoCluster) serve(l net.Listener) {
 	for _, p := range c.nodes {
 		addrs = append(addrs, p.addr)
 	}
+
 	quiet := slog.New(slog.DiscardHandler)
 	c.proxy = NewProxy(addrs, quiet)
 	c.server = &http.Server{Handler: c.proxy, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(quiet.Handler(), slog.LevelDebug)}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	c.stop = cancel
 	c.wg.Go(func() { c.proxy.Run(ctx) })
@@ -225,6 +236,7 @@ func (c *demoCluster) serve(l net.Listener) {
 func (c *demoCluster) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for _, p := range c.nodes {
 		if s, _ := p.current(); s != "ended" && s != "killed" && s != "" {
@@ -232,17 +244,20 @@ func (c *demoCluster) close() error {
 		}
 	}
 	wg.Wait()
+
 	if c.stop != nil {
 		c.stop()
 		_ = c.server.Close()
 		c.wg.Wait()
 	}
+
 	if c.db != nil {
 		c.db.close()
 	}
 	if c.s3 != nil {
 		c.s3.kill()
 	}
+
 	if c.temp {
 		return os.RemoveAll(c.dir)
 	}
@@ -301,6 +316,7 @@ func (c *demoCluster) waitSettled(ctx context.Context, limit time.Duration) erro
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		why := c.unsettled(ctx)
 		if why == "" {
@@ -321,6 +337,7 @@ func (c *demoCluster) unsettled(ctx context.Context) string {
 	if len(views) < n {
 		return fmt.Sprintf("%d of %d nodes answer", len(views), n)
 	}
+
 	leader := ""
 	for p, v := range views {
 		switch {
@@ -335,6 +352,7 @@ func (c *demoCluster) unsettled(ctx context.Context) string {
 		}
 		leader = v.Leader
 	}
+
 	for _, v := range views {
 		if v.ID == leader {
 			return ""
@@ -358,6 +376,7 @@ func (c *demoCluster) storage() string {
 	if c.s3 != nil {
 		files = c.s3.title
 	}
+
 	switch c.links {
 	case settings.LinksFallback:
 		files += ", links that fall back to the database"

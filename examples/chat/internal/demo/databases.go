@@ -61,6 +61,7 @@ func newDatabases(dir, driver string, firstPort int) (*databases, error) {
 	if err := os.MkdirAll(p.dir, 0o700); err != nil {
 		return nil, err
 	}
+
 	last, _ := os.ReadFile(p.primaryFile()) // a new directory has none
 	for i := range 3 {
 		port, err := freePort(host, firstPort+i)
@@ -88,12 +89,14 @@ func (p *databases) primaryFile() string { return filepath.Join(p.dir, "primary"
 func (p *databases) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databasesTimeout)
 	defer cancel()
+
 	if err := p.system.startPrimary(ctx, p.servers[p.primary]); err != nil {
 		return err
 	}
 	if err := p.configurePrimary(ctx); err != nil { // an earlier demo may have left it waiting for a replica
 		return err
 	}
+
 	for i := range p.servers {
 		if i == p.primary {
 			continue

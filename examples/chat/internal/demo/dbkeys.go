@@ -11,6 +11,7 @@ func (p *databases) key(ctx context.Context, verb string, i int) (string, error)
 	if i < 1 || i > len(p.servers) {
 		return "", fmt.Errorf("there is no database db%d: give db1 to db%d", i, len(p.servers))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, databasesTimeout)
 	defer cancel()
 	d := p.servers[i-1]
@@ -60,6 +61,7 @@ func (p *databases) restart(ctx context.Context, i int) error {
 	case !p.servers[p.primary].runs():
 		return fmt.Errorf("%s has nobody to follow: start %s first, or promote a replica with m", d.name, p.servers[p.primary].name)
 	}
+
 	if err := p.join(ctx, i); err != nil {
 		return err
 	}
@@ -86,6 +88,7 @@ func (p *databases) promote(ctx context.Context, i int) error {
 	if i == p.primary || !d.runs() {
 		return fmt.Errorf("%s is no replica that runs: only those can be promoted", d.name)
 	}
+
 	if old := p.servers[p.primary]; old.runs() {
 		if err := p.system.stopGently(ctx, old); err != nil {
 			return err
@@ -96,6 +99,7 @@ func (p *databases) promote(ctx context.Context, i int) error {
 	}
 	p.primary = i
 	d.replayPaused = false
+
 	for _, other := range p.others(d) {
 		if err := p.system.follow(ctx, other, d); err != nil {
 			return err

@@ -39,6 +39,7 @@ func Main(ctx context.Context, args []string) int {
 	flags.IntVar(&l.rate, "rate", 200, "with -auto: messages a second, over all rooms")
 	flags.IntVar(&l.rooms, "rooms", 5, "with -auto: rooms")
 	flags.IntVar(&l.sockets, "sockets", 30, "with -auto: subscribers, spread over the rooms")
+
 	flags.Usage = func() { usage(flags) }
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
@@ -46,6 +47,7 @@ func Main(ctx context.Context, args []string) int {
 		}
 		return 2
 	}
+
 	if *node != "" {
 		return runNode(*node)
 	}
@@ -53,6 +55,7 @@ func Main(ctx context.Context, args []string) int {
 		fmt.Fprintln(os.Stderr, "chat demo:", err)
 		return 2
 	}
+
 	ctx, cancel := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	run := func() error { return interactive(ctx, o) }
@@ -107,6 +110,7 @@ func interactive(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
+
 	if err := c.waitSettled(ctx, startTimeout); err != nil {
 		if ctx.Err() != nil {
 			return nil
@@ -115,9 +119,11 @@ func interactive(ctx context.Context, o options) (err error) {
 	} else {
 		fmt.Printf("ready after %.1f s\n", time.Since(start).Seconds())
 	}
+
 	if _, port, err := net.SplitHostPort(o.addr); err == nil && port != "0" && !strings.HasSuffix(c.url, ":"+port) {
 		fmt.Printf("port %s is taken: the proxy has another one\n", port)
 	}
+
 	fmt.Println()
 	c.banner()
 	err = c.keys(ctx, os.Stdin)
@@ -159,6 +165,7 @@ func (c *demoCluster) table(ctx context.Context) {
 		}
 		fmt.Println(line)
 	}
+
 	if c.db != nil {
 		for i, d := range c.db.servers {
 			fmt.Printf("  %s      %s  %s\n", d.name, d.dsn, c.db.state(i))
@@ -180,6 +187,7 @@ func (c *demoCluster) keys(ctx context.Context, in io.Reader) error {
 			}
 		}
 	}()
+
 	for {
 		fmt.Print("> ")
 		select {
@@ -208,6 +216,7 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 	if len(verb) == 2 { // k2 is k 2
 		verb, rest = verb[:1], verb[1:]
 	}
+
 	switch verb {
 	case "":
 		return false, nil
@@ -220,6 +229,7 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 	default:
 		return false, fmt.Errorf("%q is no key: k z p r t with a node's number, s, q", line)
 	}
+
 	start := time.Now()
 	if n, ok := strings.CutPrefix(strings.TrimSpace(rest), "db"); ok || verb == "m" {
 		if c.db == nil {
@@ -235,6 +245,7 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 		}
 		return false, err
 	}
+
 	i, err := strconv.Atoi(strings.TrimSpace(rest))
 	if err != nil {
 		return false, fmt.Errorf("%s needs the number of a node: %s 2", verb, verb)
@@ -243,6 +254,7 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 	if err != nil {
 		return false, err
 	}
+
 	switch verb {
 	case "k":
 		err = p.kill()
@@ -263,6 +275,7 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 	if err != nil {
 		return false, err
 	}
+
 	s, _ := p.current()
 	fmt.Printf("  %s is %s (%s)\n", p.name, s, time.Since(start).Round(time.Millisecond))
 	return false, nil

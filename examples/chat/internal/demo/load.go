@@ -82,6 +82,7 @@ func startLoad(ctx context.Context, base string, o loadOptions) (_ *load, err er
 	if err != nil {
 		return nil, err
 	}
+
 	l := &load{
 		url:   base,
 		tally: NewTally(),
@@ -98,6 +99,7 @@ func startLoad(ctx context.Context, base string, o loadOptions) (_ *load, err er
 			l.close()
 		}
 	}()
+
 	if err := l.call(ctx, "/api/v4/demo/login", map[string]any{"username": "load"}, nil); err != nil {
 		return nil, err
 	}
@@ -108,6 +110,7 @@ func startLoad(ctx context.Context, base string, o loadOptions) (_ *load, err er
 		}
 		l.rooms = append(l.rooms, topicPrefix+room.ID)
 	}
+
 	for i := range o.sockets {
 		s, err := l.subscribe(ctx, fmt.Sprintf("socket%d", i+1), l.rooms[i%len(l.rooms)])
 		if err != nil {
@@ -115,6 +118,7 @@ func startLoad(ctx context.Context, base string, o loadOptions) (_ *load, err er
 		}
 		l.subs = append(l.subs, s)
 	}
+
 	publishing, pause := context.WithCancel(l.ctx)
 	l.stopPublishing = pause
 	n := len(l.rooms) * publishersPerRoom
@@ -158,6 +162,7 @@ func (l *load) try(ctx context.Context, path string, in, out any) (retry bool, e
 		return false, err
 	}
 	req.Header.Set("Content-Type", "application/json")
+
 	res, err := l.http.Do(req)
 	if err != nil {
 		return true, err
@@ -167,6 +172,7 @@ func (l *load) try(ctx context.Context, path string, in, out any) (retry bool, e
 	if err != nil {
 		return true, err
 	}
+
 	if res.StatusCode >= 300 {
 		return res.StatusCode >= 500 || res.StatusCode == http.StatusTooManyRequests, fmt.Errorf("%s answered %s: %s", path, res.Status, bytes.TrimSpace(response))
 	}
@@ -182,6 +188,7 @@ func (l *load) publish(ctx context.Context, name, room string, every, offset tim
 	if backoff.Sleep(ctx, offset) != nil {
 		return
 	}
+
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for n := 1; ; n++ {
@@ -191,6 +198,7 @@ func (l *load) publish(ctx context.Context, name, room string, every, offset tim
 			"room": strings.TrimPrefix(room, topicPrefix), "id": fmt.Sprintf("%s-%d-%d", name, n, time.Now().UnixNano()),
 			"client": name, "n": n, "text": fmt.Sprintf("message %d of %s", n, name),
 		}
+
 		begun := time.Now()
 		pause := 5 * time.Millisecond
 		for {
@@ -212,6 +220,7 @@ func (l *load) publish(ctx context.Context, name, room string, every, offset tim
 			}
 			pause = min(2*pause, 100*time.Millisecond)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -223,6 +232,7 @@ func (l *load) publish(ctx context.Context, name, room string, every, offset tim
 func (l *load) acked(p Payload, room string, sent time.Time) {
 	now := time.Now()
 	l.tally.Acked(p, now)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	rest := l.waiters[:0]
@@ -272,6 +282,7 @@ func (l *load) reconnects() []time.Duration {
 func (l *load) finish(ctx context.Context) error {
 	l.stopPublishing()
 	l.pubs.Wait()
+
 	end := time.Now().Add(catchUpTimeout)
 	// The tally counts a frame just before the client does, so wait for both.
 	behind := func(s *subscription) bool { return s.checkDelivered() != nil }
@@ -280,6 +291,7 @@ func (l *load) finish(ctx context.Context) error {
 			return err
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.subs {
@@ -323,6 +335,7 @@ func (l *load) subscribe(ctx context.Context, name, room string) (*subscription,
 	for _, c := range l.http.Jar.Cookies(u) {
 		header.Add("Cookie", c.Name+"="+c.Value)
 	}
+
 	s.client, err = client.Dial(ctx, client.Config{
 		URLs:     []string{"ws" + strings.TrimPrefix(l.url, "http") + "/api/v4/websocket"},
 		Header:   header,
@@ -336,6 +349,7 @@ func (l *load) subscribe(ctx context.Context, name, room string) (*subscription,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+
 	select {
 	case <-s.ready:
 		return s, nil
@@ -356,6 +370,7 @@ func (s *subscription) frame(name string, b []byte) {
 			N      int
 		}
 	}
+
 	if json.Unmarshal(b, &f) != nil || f.Topic != s.room {
 		return
 	}

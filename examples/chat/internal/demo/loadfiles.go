@@ -23,6 +23,7 @@ func (l *load) storeFile(ctx context.Context) error {
 	for i := range content {
 		content[i] = byte(rand.Uint32())
 	}
+
 	var stored struct{ Key string }
 	response, err := l.repeat(ctx, http.MethodPost, "/api/v4/files?name=load.bin", content)
 	if err != nil {
@@ -32,6 +33,7 @@ func (l *load) storeFile(ctx context.Context) error {
 		return err
 	}
 	l.files[stored.Key] = content
+
 	for key, want := range l.files {
 		got, err := l.repeat(ctx, http.MethodGet, "/api/v4/files/"+key, nil)
 		if err != nil {
@@ -64,6 +66,7 @@ func (l *load) exchange(ctx context.Context, method, path string, body []byte) (
 	if err != nil {
 		return nil, err
 	}
+
 	res, err := l.http.Do(req)
 	if err != nil {
 		return nil, err

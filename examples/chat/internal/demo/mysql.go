@@ -27,6 +27,7 @@ func newMySQL(dir string) (*databases, error) {
 	if err != nil {
 		return nil, fmt.Errorf("-db mysql: %w; without -db the demo needs no database server", err)
 	}
+
 	p, err := newDatabases(dir, "mysql", 3306)
 	if err != nil {
 		return nil, err
@@ -35,9 +36,11 @@ func newMySQL(dir string) (*databases, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &mysql{program: program.Path, password: password}
 	p.system = m
 	p.title = "MySQL " + program.Version
+
 	library := ".so"
 	if runtime.GOOS == "windows" {
 		library = ".dll"
@@ -95,6 +98,7 @@ func (m *mysql) initialize(ctx context.Context, d *database) error {
 		return err
 	}
 	defer os.Remove(script)
+
 	argv := append(engine.MySQLFlavor.Command(m.program, partial),
 		noFileAccess, noCertificates, "--initialize-insecure", "--init-file="+script)
 	if err := d.run(ctx, argv...); err != nil {
@@ -119,6 +123,7 @@ func (m *mysql) startReplica(ctx context.Context, d, primary *database) error {
 	}); err != nil {
 		return err
 	}
+
 	if err := d.serve(ctx, d.ping); err != nil {
 		return err
 	}

@@ -27,10 +27,12 @@ func newPostgres(dir string) (*databases, error) {
 	if err != nil {
 		return nil, fmt.Errorf("-db postgres: %w; without -db the demo needs no database server", err)
 	}
+
 	p, err := newDatabases(dir, "postgres", 5432)
 	if err != nil {
 		return nil, err
 	}
+
 	as, err := engine.PostgresAccount()
 	if err != nil {
 		return nil, fmt.Errorf("-db postgres: %w", err)
@@ -40,6 +42,7 @@ func newPostgres(dir string) (*databases, error) {
 			return nil, err
 		}
 	}
+
 	pg := postgres{engine.PostgresInstall{Bin: filepath.Dir(program.Path), User: "chat"}}
 	p.system = pg
 	p.title = "PostgreSQL " + program.Version
@@ -58,9 +61,11 @@ func (p postgres) startPrimary(ctx context.Context, d *database) error {
 	if _, err := os.Stat(filepath.Join(d.data, "PG_VERSION")); err == nil {
 		return d.serve(ctx, d.ping)
 	}
+
 	if err := d.run(ctx, append(p.InitCommand(d.data), "--wal-segsize=4")...); err != nil {
 		return err
 	}
+
 	conf, err := os.OpenFile(filepath.Join(d.data, "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		return err
@@ -69,6 +74,7 @@ func (p postgres) startPrimary(ctx context.Context, d *database) error {
 	if err = errors.Join(err, conf.Close()); err != nil {
 		return err
 	}
+
 	if err := d.serve(ctx, d.ping); err != nil {
 		return err
 	}
@@ -124,6 +130,7 @@ func (p postgres) catchUp(ctx context.Context, d, other *database) error {
 	if err := other.admin.Get(ctx, &position, received+"::text"); err != nil {
 		return err
 	}
+
 	for first := true; ; first = false {
 		var behind bool
 		if err := d.admin.Get(ctx, &behind, received+" < $1::pg_lsn", position); err != nil || !behind {

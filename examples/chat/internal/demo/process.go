@@ -48,6 +48,7 @@ func (p *process) start(ctx context.Context) error {
 		return err
 	}
 	defer logFile.Close()
+
 	cmd := exec.Command(exe, "demo", "-node", p.config)
 	cmd.Stderr = logFile
 	cmd.SysProcAttr = detached(nil)
@@ -59,6 +60,7 @@ func (p *process) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	if p.cmd != nil && p.state != "ended" && p.state != "killed" {
 		p.mu.Unlock()
@@ -68,6 +70,7 @@ func (p *process) start(ctx context.Context) error {
 		p.mu.Unlock()
 		return err
 	}
+
 	ended := make(chan struct{})
 	p.cmd = cmd
 	p.stdin = stdin
@@ -88,6 +91,7 @@ func (p *process) start(ctx context.Context) error {
 		}
 		_, _ = io.Copy(io.Discard, stdout)
 		err := cmd.Wait()
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.cmd == cmd {
@@ -100,6 +104,7 @@ func (p *process) start(ctx context.Context) error {
 			close(ended)
 		}
 	}()
+
 	select {
 	case <-listening:
 		p.setState("running")
@@ -156,6 +161,7 @@ func (p *process) pause() error {
 		before = "cut"
 	}
 	p.mu.Unlock()
+
 	if stopping {
 		return fmt.Errorf("%s is stopping", p.name)
 	}
@@ -193,6 +199,7 @@ func (p *process) cut() error {
 	default:
 		return fmt.Errorf("%s is %s", p.name, s)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, err := fmt.Fprintln(p.stdin, line); err != nil {
@@ -210,6 +217,7 @@ func (p *process) stop(ctx context.Context) error {
 			return err
 		}
 	}
+
 	terminate := func(*os.Process) error { // Windows has no SIGTERM
 		_, err := fmt.Fprintln(p.stdin, "stop")
 		return err
@@ -217,6 +225,7 @@ func (p *process) stop(ctx context.Context) error {
 	if err := p.signal(terminate, "stopping"); err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	ended := p.ended
 	p.mu.Unlock()
@@ -261,11 +270,13 @@ func (p *process) queryState(ctx context.Context, topics ...string) (state, erro
 	if err != nil {
 		return state{}, err
 	}
+
 	res, err := stateClient.Do(req)
 	if err != nil {
 		return state{}, err
 	}
 	defer res.Body.Close()
+
 	var s state
 	if res.StatusCode != http.StatusOK {
 		return s, fmt.Errorf("%s: /demo/state answered %s", p.name, res.Status)
@@ -285,6 +296,7 @@ func freePort(host string, want int) (int, error) {
 		if _, taken := reservedPorts.Load(port); taken {
 			continue
 		}
+
 		addr := net.JoinHostPort(host, strconv.Itoa(port))
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
@@ -296,6 +308,7 @@ func freePort(host string, want int) (int, error) {
 			continue
 		}
 		u.Close()
+
 		if _, taken := reservedPorts.LoadOrStore(port, true); !taken {
 			return port, nil
 		}

@@ -48,6 +48,7 @@ func newProxy(addrs []string, log *slog.Logger, dial dial) *Proxy {
 	for _, a := range addrs {
 		p.backends = append(p.backends, newBackend(a, dial))
 	}
+
 	p.reverse = &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host = "http", r.In.Host // the transport chooses the node
@@ -100,11 +101,13 @@ func (p *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for end := time.Now().Add(holdTimeout); ; {
 		res, again, err := p.offer(r, body, replayable)
 		if !again || !replayable || time.Now().After(end) {
 			return res, err
 		}
+
 		if res != nil {
 			res.Body.Close()
 		}
@@ -134,11 +137,13 @@ func (p *Proxy) offer(r *http.Request, body []byte, replayable bool) (refusal *h
 			err = failed
 			continue
 		}
+
 		if refusal != nil {
 			refusal.Body.Close()
 		}
 		return res, false, failed
 	}
+
 	if refusal != nil {
 		err = nil
 	}
@@ -149,8 +154,8 @@ func (p *Proxy) offer(r *http.Request, body []byte, replayable bool) (refusal *h
 func (p *Proxy) order() []*backend {
 	n := len(p.backends)
 	start := int(p.next.Add(1) % uint64(n))
-	turn := append(slices.Clone(p.backends[start:]), p.backends[:start]...)
-	slices.SortStableFunc(turn, func(a, b *backend) int {
+	rotated := append(slices.Clone(p.backends[start:]), p.backends[:start]...)
+	slices.SortStableFunc(rotated, func(a, b *backend) int {
 		switch {
 		case a.ready.Load() == b.ready.Load():
 			return 0
@@ -159,7 +164,7 @@ func (p *Proxy) order() []*backend {
 		}
 		return 1
 	})
-	return turn
+	return rotated
 }
 
 // buffer reads a small body so that it can be sent again. A large or unbounded one is sent once.
@@ -202,6 +207,7 @@ func newBackend(addr string, dial dial) *backend {
 		defer cancel()
 		return unbounded(ctx, network, addr)
 	}
+
 	b.transport = &http.Transport{
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			c, err := dial(ctx, network, addr)
@@ -221,12 +227,14 @@ func newBackend(addr string, dial dial) *backend {
 func (b *backend) watch(ctx context.Context, log *slog.Logger) {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
+
 	missed := 0
 	for {
 		responded, ready := b.probeOnce(ctx)
 		if was := b.ready.Swap(ready); was != ready {
 			log.Debug("node changed", "addr", b.addr, "ready", ready)
 		}
+
 		missed++
 		if responded {
 			missed = 0
@@ -234,6 +242,7 @@ func (b *backend) watch(ctx context.Context, log *slog.Logger) {
 		if missed >= b.maxMissedProbes { // The node is paused or cut off, so its clients must move.
 			b.closeAll()
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -247,6 +256,7 @@ func (b *backend) probeOnce(ctx context.Context) (responded, ready bool) {
 	if err != nil {
 		return false, false
 	}
+
 	res, err := b.probe.Do(req)
 	if err != nil {
 		// A node that refuses connections is shutting down or has exited. Its connections close by
@@ -254,6 +264,7 @@ func (b *backend) probeOnce(ctx context.Context) (responded, ready bool) {
 		ending := errors.Is(err, errRefused) || errors.Is(err, errReset) || errors.Is(err, io.EOF)
 		return ending, false
 	}
+
 	defer res.Body.Close()
 	_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, maxReplay))
 	return true, res.StatusCode == http.StatusOK
@@ -287,6 +298,7 @@ func (b *backend) closeAll() {
 		conns = append(conns, c)
 	}
 	b.mu.Unlock()
+
 	for _, c := range conns {
 		c.Close()
 	}

@@ -42,6 +42,7 @@ func newObjects(dir string) (*objects, error) {
 		engines = engines[:1]
 		hint = "it wrote the files in " + minioRoot
 	}
+
 	name, program, err := find(engines[0], engines[1:]...)
 	if err != nil {
 		return nil, fmt.Errorf("-files s3: %w; %s", err, hint)
@@ -52,6 +53,7 @@ func newObjects(dir string) (*objects, error) {
 		root = versitygwRoot
 		command = engine.VersitygwCommand
 	}
+
 	port, err := freePort(host, 7070)
 	if err != nil {
 		return nil, err
@@ -59,6 +61,7 @@ func newObjects(dir string) (*objects, error) {
 	if err := os.MkdirAll(root, 0o700); err != nil {
 		return nil, err
 	}
+
 	o := &objects{
 		service: service{name: "s3", dir: dir, log: filepath.Join(dir, "s3.log"), end: "TERM"},
 		title:   name + " " + program.Version,
@@ -82,6 +85,7 @@ func (o *objects) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return o.serve(ctx, func(ctx context.Context) error {
 		if exists, err := client.BucketExists(ctx, bucket); exists || err != nil {
 			return err

@@ -80,11 +80,13 @@ func (s *service) start() error {
 	if s.runsLocked() {
 		return fmt.Errorf("%s is running already", s.name)
 	}
+
 	log, err := os.OpenFile(s.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	cmd := s.command(context.Background(), s.argv)
 	cmd.Stdout = log
 	cmd.Stderr = log
@@ -92,6 +94,7 @@ func (s *service) start() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
+
 	ended := make(chan struct{})
 	s.tie = tie
 	s.ended = ended
@@ -127,6 +130,7 @@ func (s *service) kill() {
 	tie := s.tie
 	ended := s.ended
 	s.mu.Unlock()
+
 	if ended == nil {
 		return
 	}

@@ -81,17 +81,20 @@ func (t *Tally) Subscribe(name, room string, since time.Time) *Subscriber {
 func (s *Subscriber) Saw(p Payload) {
 	s.tally.mu.Lock()
 	defer s.tally.mu.Unlock()
+
 	s.delivered++
 	s.seen[p]++
 	if s.seen[p] > 1 {
 		return // A duplicate is not also counted as out of order.
 	}
+
 	order := s.tally.order[s.room]
 	i, known := order.index[p]
 	if !known {
 		i = len(order.index)
 		order.index[p] = i
 	}
+
 	if p.Number < s.last[p.Publisher] || i < s.lastIndex {
 		s.disordered++
 	}
@@ -109,27 +112,32 @@ type Counts struct {
 func (t *Tally) Count() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	c := Counts{Published: t.published}
 	note := func(format string, args ...any) {
 		if len(c.Examples) < 20 {
 			c.Examples = append(c.Examples, fmt.Sprintf(format, args...))
 		}
 	}
+
 	for _, numbers := range t.acked {
 		c.Acknowledged += len(numbers)
 	}
+
 	for _, s := range t.subs {
 		c.Delivered += s.delivered
 		c.Disordered += s.disordered
 		if s.disordered > 0 {
 			note("%s saw %d messages of %s out of order", s.name, s.disordered, s.room)
 		}
+
 		for p, n := range s.seen {
 			if n > 1 {
 				c.Duplicates += n - 1
 				note("%s saw %s/%d %d times", s.name, p.Publisher, p.Number, n)
 			}
 		}
+
 		for publisher, numbers := range t.acked {
 			if t.rooms[publisher] != s.room {
 				continue

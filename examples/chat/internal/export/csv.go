@@ -66,6 +66,7 @@ func decodeCSV(r io.Reader) (list []Record, err error) {
 	} else if !slices.Equal(header, columns) {
 		return nil, errors.New("its first line does not name the columns of an export")
 	}
+
 	for {
 		row, err := rows.Read()
 		if err == io.EOF {
@@ -73,6 +74,7 @@ func decodeCSV(r io.Reader) (list []Record, err error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		seq, badSeq := strconv.ParseInt(row[0], 10, 64)
 		at, badTime := time.Parse(timeLayout, row[1])
 		if err := errors.Join(badSeq, badTime); err != nil {

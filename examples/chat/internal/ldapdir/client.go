@@ -35,10 +35,12 @@ func newClient(c settings.LdapSettings) (*client, error) {
 	c.IdAttribute = cmp.Or(c.IdAttribute, c.UsernameAttribute)
 	c.LoginIdAttribute = cmp.Or(c.LoginIdAttribute, c.UsernameAttribute)
 	c.MaxPageSize = cmp.Or(c.MaxPageSize, 500)
+
 	if c.ConnectionSecurity == settings.LDAPTLS {
 		c.LdapPort = cmp.Or(c.LdapPort, 636)
 	}
 	c.LdapPort = cmp.Or(c.LdapPort, 389)
+
 	config, err := c.TLS()
 	return &client{c, config}, err
 }
@@ -57,6 +59,7 @@ func (c *client) entryOf(e *ldap.Entry) entry {
 		}
 		return ""
 	}
+
 	id := first(c.IdAttribute)
 	if strings.EqualFold(c.IdAttribute, c.UsernameAttribute) { // Another attribute may be binary.
 		id = strings.ToLower(id)
@@ -75,6 +78,7 @@ func (c *client) session(ctx context.Context, fn func(*ldap.Conn) error) (err er
 			err = fmt.Errorf("LDAP server %s: %w", addr, cmp.Or(ctx.Err(), err))
 		}
 	}()
+
 	timeout := time.Duration(c.QueryTimeout) * time.Second
 	socket, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -82,6 +86,7 @@ func (c *client) session(ctx context.Context, fn func(*ldap.Conn) error) (err er
 	}
 	defer socket.Close()
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
+
 	_ = socket.SetDeadline(time.Now().Add(timeout)) // The library does not bound a TLS handshake.
 	stream := socket
 	if c.ConnectionSecurity == settings.LDAPTLS {
@@ -91,6 +96,7 @@ func (c *client) session(ctx context.Context, fn func(*ldap.Conn) error) (err er
 		}
 		stream = secure
 	}
+
 	conn := ldap.NewConn(stream, stream != socket)
 	conn.SetTimeout(timeout)
 	conn.Start()
@@ -101,6 +107,7 @@ func (c *client) session(ctx context.Context, fn func(*ldap.Conn) error) (err er
 		}
 	}
 	_ = socket.SetDeadline(time.Time{})
+
 	if c.BindUsername != "" {
 		if err := conn.Bind(c.BindUsername, c.BindPassword); err != nil {
 			return fmt.Errorf("the bind failed (%w): check BindUsername, BindPassword and ConnectionSecurity", err)
@@ -170,12 +177,14 @@ func (c *client) authenticate(ctx context.Context, login, password string) (foun
 		if err != nil {
 			return fmt.Errorf("the search failed (%w): check BaseDN", err)
 		}
+
 		// The directory also matches other spellings, each of which would have its own rate limit.
 		spelledSo := func(value string) bool { return strings.ToLower(value) == login }
 		if len(result.Entries) != 1 ||
 			!slices.ContainsFunc(result.Entries[0].GetEqualFoldAttributeValues(c.LoginIdAttribute), spelledSo) {
 			return ErrWrongPassword
 		}
+
 		found = c.entryOf(result.Entries[0])
 		err = conn.Bind(found.dn, password)
 		// Servers differ in the code for a locked account, or one without a password.

@@ -67,12 +67,14 @@ func (d *Directory) SignIn(ctx context.Context, login, password string) (store.U
 	case <-time.After(signInWait):
 		return store.User{}, errors.New("too many sign-ins are waiting for the LDAP server")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, signInTimeout)
 	defer cancel()
 	e, err := d.client.authenticate(ctx, login, password)
 	if err != nil {
 		return store.User{}, err
 	}
+
 	u, err := d.account(ctx, e)
 	if err == nil {
 		_ = d.store.SetEntryDN(ctx, u.ID, e.dn) // Sync repeats it, and reports a failure.
@@ -98,6 +100,7 @@ func (d *Directory) Link(ctx context.Context, u store.User) (id string, ended []
 		return "", nil, fmt.Errorf("%w: %d entries have the name %q: check BaseDN and UserFilter",
 			ErrNoAccount, len(found), u.Name)
 	}
+
 	e := d.client.entryOf(found[0])
 	switch other, err := d.store.UserByID(ctx, e.id); {
 	case e.id == "":
@@ -107,6 +110,7 @@ func (d *Directory) Link(ctx context.Context, u store.User) (id string, ended []
 	case err != nil && !errors.Is(err, store.ErrNotFound):
 		return "", nil, err
 	}
+
 	ended, err = d.store.LinkAccount(ctx, u.ID, e.id)
 	return e.id, ended, err
 }
@@ -132,6 +136,7 @@ func (d *Directory) account(ctx context.Context, e entry) (store.User, error) {
 	if e.id == "" {
 		return store.User{}, fmt.Errorf("%w: its %s cannot be read", ErrNoAccount, d.client.IdAttribute)
 	}
+
 	u, err := d.store.UserByID(ctx, e.id)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
@@ -145,6 +150,7 @@ func (d *Directory) account(ctx context.Context, e entry) (store.User, error) {
 	default:
 		return u, err
 	}
+
 	if err == nil {
 		u, err = d.store.UserByID(ctx, e.id)
 	}

@@ -17,6 +17,7 @@ func checkPlausible(missing map[string]store.User, found int, refused []entry) e
 	for _, e := range refused {
 		names[strings.ToLower(e.name)] = e.id != ""
 	}
+
 	active := 0
 	renewed := 0
 	for _, u := range missing {
@@ -28,6 +29,7 @@ func checkPlausible(missing map[string]store.User, found int, refused []entry) e
 			renewed++
 		}
 	}
+
 	switch {
 	case found == 0 && active > 0:
 		return fmt.Errorf("no one was removed, because the directory has none of the %d users: "+
@@ -54,6 +56,7 @@ func (d *Directory) keepUncertain(
 	if len(missing) == 0 || len(referrals)+len(unidentified) == 0 {
 		return nil, nil
 	}
+
 	var known []string
 	for id := range missing {
 		if dns[id] != "" && len(referrals) > 0 {
@@ -64,6 +67,7 @@ func (d *Directory) keepUncertain(
 	if err != nil {
 		return nil, err
 	}
+
 	for id, u := range missing {
 		var why string
 		switch dn := dns[id]; {
@@ -76,11 +80,13 @@ func (d *Directory) keepUncertain(
 		default:
 			continue
 		}
+
 		delete(missing, id)
 		if !u.Deactivated() {
 			kept = append(kept, fmt.Sprintf("%s (%s)", u.Name, why))
 		}
 	}
+
 	slices.Sort(kept)
 	return kept, nil
 }

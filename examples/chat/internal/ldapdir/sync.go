@@ -24,6 +24,7 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 	if err := d.finishRemoval(ctx, job, revoke); err != nil {
 		return err
 	}
+
 	// The accounts are read first, so that one that a sign-in creates meanwhile is not removed.
 	missing, err := d.currentAccounts(ctx)
 	if err != nil {
@@ -34,6 +35,7 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 	if err != nil {
 		return err
 	}
+
 	var skipped []string
 	var refused []entry
 	accounts := 0
@@ -46,11 +48,13 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 		} else if err != nil {
 			return err
 		}
+
 		accounts++
 		if unrecorded == nil && dns[e.id] != e.dn {
 			unrecorded = d.store.SetEntryDN(ctx, e.id, e.dn)
 		}
 	}
+
 	if err := checkPlausible(missing, accounts, refused); err != nil {
 		return err
 	}
@@ -58,6 +62,9 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 	if err != nil {
 		return err
 	}
+
+	// Each ID is saved before the removal, so that finishRemoval can close the user's sockets if
+	// the attempt is interrupted before revoke.
 	for _, u := range missing {
 		if err := job.Save(ctx, u.ID); err != nil {
 			return err
@@ -71,6 +78,7 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 	if err := job.Progress(ctx, 100, fmt.Sprintf("%d users, %d removed", accounts, len(missing))); err != nil {
 		return err
 	}
+
 	var problems []error
 	if len(kept) > 0 {
 		problems = append(problems, fmt.Errorf("%d accounts were not removed, because their entries may be in "+
@@ -84,6 +92,7 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 		problems = append(problems, fmt.Errorf("the entries cannot be recorded (%w): "+
 			"run `chat schema up` as the owner of the tables", unrecorded))
 	}
+
 	switch err := errors.Join(problems...); {
 	case len(kept) > 0:
 		return jobs.Discard(err)

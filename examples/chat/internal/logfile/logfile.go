@@ -91,12 +91,14 @@ func (f *File) retry(out io.WriteCloser, notice func(int64) []byte) {
 	err := f.err
 	dropped := f.dropped
 	f.mu.Unlock()
+
 	if err == nil {
 		return
 	}
 	if err = f.prepare(out); err == nil {
 		_, err = out.Write(notice(dropped))
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.err = err
@@ -122,17 +124,20 @@ func (f *File) Write(record []byte) (int, error) {
 	return len(record), nil
 }
 
+// flush writes the queued records, and counts those that fail as dropped.
 func (f *File) flush(out io.WriteCloser) {
 	f.mu.Lock()
 	records := f.queue
 	f.queue = nil
 	f.mu.Unlock()
+
 	unusable := f.prepare(out)
 	for _, record := range records {
 		err := unusable
 		if err == nil {
 			_, err = out.Write(record)
 		}
+
 		f.mu.Lock()
 		f.queued -= len(record)
 		f.err = err
@@ -192,6 +197,7 @@ func (f *File) Close() {
 		close(f.wake)
 	}
 	f.mu.Unlock()
+
 	select {
 	case <-f.done:
 	case <-time.After(closeTimeout):

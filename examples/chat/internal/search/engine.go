@@ -42,6 +42,7 @@ func newEngine(c settings.ElasticsearchSettings) *engine {
 		}
 		return (&tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout}, Config: config}).DialContext(ctx, network, addr)
 	}
+
 	return &engine{
 		url:      strings.TrimRight(c.ConnectionURL, "/"),
 		username: c.Username,
@@ -68,6 +69,7 @@ func (e *engine) call(ctx context.Context, method, path string, response any, va
 			return err
 		}
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, e.url+"/"+e.alias+path, &body)
 	if err != nil {
 		return err
@@ -76,11 +78,13 @@ func (e *engine) call(ctx context.Context, method, path string, response any, va
 	if e.username != "" {
 		req.SetBasicAuth(e.username, e.password)
 	}
+
 	res, err := e.http.Do(req)
 	if wrapped, ok := errors.AsType[*url.Error](err); ok {
 		return fmt.Errorf("the search engine cannot be reached: %w", wrapped.Err)
 	}
 	defer res.Body.Close()
+
 	text, err := io.ReadAll(io.LimitReader(res.Body, 16<<20))
 	if err == nil && res.StatusCode != http.StatusOK {
 		var refusal struct{ Error failure }
@@ -92,6 +96,7 @@ func (e *engine) call(ctx context.Context, method, path string, response any, va
 		}
 		return fmt.Errorf("the search engine responds with status %s: %w", res.Status, refusal.Error)
 	}
+
 	if err == nil {
 		err = json.Unmarshal(text, response)
 	}
@@ -176,12 +181,14 @@ func (e *engine) write(ctx context.Context, add []document, remove []string) err
 	if len(lines) == 0 {
 		return nil
 	}
+
 	var response struct {
 		Items []map[string]struct{ Error *failure }
 	}
 	if err := e.call(ctx, http.MethodPost, "/_bulk?refresh=true", &response, lines...); err != nil {
 		return err
 	}
+
 	for _, item := range response.Items {
 		for _, result := range item {
 			if result.Error != nil {

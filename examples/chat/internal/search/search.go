@@ -113,11 +113,13 @@ func (x *Index) Search(ctx context.Context, user, room, text string, limit int) 
 	if err != nil {
 		return nil, err
 	}
+
 	if after > 0 {
 		x.byEngine.Add(1)
 	} else {
 		x.fellBack.Add(1)
 	}
+
 	list, err := x.store.SearchAfter(ctx, after, user, room, text, limit)
 	list = append(list, found...)
 	slices.SortFunc(list, func(a, b store.Message) int { return cmp.Compare(b.Seq, a.Seq) })
@@ -133,6 +135,7 @@ func (x *Index) searchIndexed(
 	if o := x.outage.Load(); len(words) == 0 || (o != nil && time.Since(o.at) < searchBackoff) {
 		return nil, 0, nil
 	}
+
 	filters := []object{{"terms": object{"readers": []string{everyone, user}}}}
 	if room != "" {
 		filters = append(filters, object{"term": object{"room": room}})
@@ -140,6 +143,7 @@ func (x *Index) searchIndexed(
 	for _, word := range words {
 		filters = append(filters, object{"match_bool_prefix": object{"text": object{"query": word, "operator": "and"}}})
 	}
+
 	at, result, failed := x.query(ctx, object{
 		"query": object{"bool": object{"filter": filters}}, "sort": object{"seq": "desc"}, "size": limit,
 		"track_total_hits": false,
@@ -148,6 +152,7 @@ func (x *Index) searchIndexed(
 	if failed != nil {
 		return nil, 0, nil
 	}
+
 	if valid, err := x.store.HasMessage(ctx, at.Seq, at.ID); err != nil || !valid {
 		return nil, 0, err
 	}

@@ -24,11 +24,13 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 	if err != nil {
 		return err
 	}
+
 	after, err := x.confirm(ctx, stored)
 	if err != nil {
 		return err
 	}
 	restarted := after != stored.Seq
+
 	// Younger messages are added too, but the checkpoint stays before them.
 	settled := time.Now().Add(-settleTime).UnixMilli()
 	for total, advancing := 0, true; ; {
@@ -39,6 +41,7 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 		if err := x.add(ctx, list); err != nil {
 			return err
 		}
+
 		var next checkpoint
 		for _, m := range list {
 			advancing = advancing && m.At < settled
@@ -52,6 +55,7 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 				return err
 			}
 		}
+
 		total += len(list)
 		if err := progress(total); err != nil {
 			return err
@@ -60,6 +64,7 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 			break
 		}
 	}
+
 	// Retention prunes the index itself, unless the engine was down or an earlier release ran it.
 	oldest, err := x.engine.search(ctx, object{"size": 1, "sort": object{"seq": "asc"}})
 	if err != nil {
@@ -82,6 +87,7 @@ func (x *Index) confirm(ctx context.Context, c checkpoint) (int64, error) {
 	return c.Seq, err
 }
 
+// add indexes messages, each with the users who may read its room.
 func (x *Index) add(ctx context.Context, list []store.Message) error {
 	readers := map[string][]string{}
 	documents := make([]document, len(list))
@@ -112,10 +118,12 @@ func (x *Index) Prune(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
+
 	seq, err := x.confirm(ctx, stored)
 	if err != nil {
 		return err
 	}
+
 	// Up to the checkpoint the index lacks nothing, so the counts show how much there is to remove.
 	// Retention deletes the oldest messages, which lets the scan end early.
 	complete := object{"range": object{"seq": object{"lte": seq}}}
@@ -127,6 +135,7 @@ func (x *Index) Prune(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := x.prune(ctx, complete, indexed.Total.Value-kept); err != nil {
 		return err
 	}
@@ -141,6 +150,7 @@ func (x *Index) prune(ctx context.Context, query object, surplus int64) error {
 		if err != nil || len(page.Hits) == 0 {
 			return err
 		}
+
 		gone, err := x.deleted(ctx, page)
 		if err != nil {
 			return err
@@ -148,6 +158,7 @@ func (x *Index) prune(ctx context.Context, query object, surplus int64) error {
 		if err := x.engine.write(ctx, nil, gone); err != nil {
 			return err
 		}
+
 		surplus -= int64(len(gone))
 		request["search_after"] = page.Hits[len(page.Hits)-1].Sort
 	}

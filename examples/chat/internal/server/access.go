@@ -73,6 +73,7 @@ func (s *Server) admin(next http.Handler) http.Handler {
 		s.log.Warn("console status was read without the admin token by a request that appears to be local",
 			"remedy", "make sure that any proxy on this machine adds X-Forwarded-For")
 	})
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch err := s.authorizeAdmin(r); {
 		case err != nil && hasToken:
@@ -97,6 +98,7 @@ func (s *Server) challenge(w http.ResponseWriter, r *http.Request) {
 		s.page.ServeHTTP(w, r)
 		return
 	}
+
 	challenge := `Basic realm="the console: any name, and the admin token"`
 	if browser {
 		challenge = `Bearer realm="console"`

@@ -13,21 +13,22 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// adminHandler is the console, and what the operator's commands ask for beside it.
+// adminHandler serves the console, and the additional routes that the operator's commands use.
 func (s *Server) adminHandler() http.Handler {
 	cluster.HandleJSON(s.node, doctorTopic, func(ctx context.Context, _ string, _ struct{}) ([]Finding, error) { return s.examine(ctx), nil })
 	cluster.HandleJSON(s.node, mastersTopic, s.reportMasters)
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /admin/ha/doctor.json", func(w http.ResponseWriter, r *http.Request) { api.Reply(w, http.StatusOK, s.examineAll(r.Context())) })
 	mux.HandleFunc("GET /admin/ha/jobs.json", s.jobHistory)
 	mux.Handle("POST /admin/ha/extensions", s.api.SameOrigin(http.HandlerFunc(s.api.InstallExtension)))
-	mux.Handle("/admin/ha/", s.streams(s.page))
+	mux.Handle("/admin/ha/", s.cancelAtShutdown(s.page))
 	return s.admin(mux)
 }
 
 const maxHistory = 1000
 
-// jobHistory lists the newest jobs, of ?schedule= alone where it is given; ?limit= is 20.
+// jobHistory lists the newest jobs, or only those of ?schedule=. The default of ?limit= is 20.
 func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 	limit := 20
 	if text := r.URL.Query().Get("limit"); text != "" {
@@ -37,6 +38,7 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	list := []jobs.Info{}
 	for info, err := range s.work.List(r.Context(), jobs.Filter{Schedule: r.URL.Query().Get("schedule"), Limit: limit}) {
 		if err != nil {
@@ -57,13 +59,13 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 	api.Reply(w, http.StatusOK, list)
 }
 
-// drainGrace is how long a drained server still serves requests and sockets by default: proxies
-// look each 1 to 2 s whether it takes work.
+// drainGrace is how long a drained server still serves requests and sockets by default. Proxies
+// check its readiness every 1 to 2 s.
 const drainGrace = 3 * time.Second
 
-// drain takes this server out of service and leaves the process running: it is not ready, its
-// leadership and its jobs go to others, and after the grace its sockets, too. The end of the
-// process is quick then. It cannot be taken back.
+// drain takes this server out of service and leaves the process running. The server stops being
+// ready, and hands its leadership and its jobs to others. After the grace period its sockets move
+// too, so that the process can then stop quickly. A drain cannot be undone.
 func (s *Server) drain(ctx context.Context, arg string) error {
 	grace := drainGrace
 	if arg != "" {
@@ -72,8 +74,10 @@ func (s *Server) drain(ctx context.Context, arg string) error {
 			return fmt.Errorf("%q is not a duration: write it as 5s", arg)
 		}
 	}
+
 	s.draining.Store(true)
 	s.log.Info("server drains for an operator", "grace", grace)
+
 	noticed := time.NewTimer(grace)
 	defer noticed.Stop()
 	err := errors.Join(s.node.Drain(ctx), s.work.Shutdown(ctx))

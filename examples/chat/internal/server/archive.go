@@ -62,6 +62,7 @@ func openArchive(ctx context.Context, files *filestore.Store, format export.Form
 		if err != nil {
 			return nil, err
 		}
+
 		match := exportKey.FindStringSubmatch(o.Key)
 		if match == nil {
 			continue
@@ -123,6 +124,7 @@ func (a *archive) find(ctx context.Context, seq int64) (*segment, error) {
 			}
 			a.current = s
 		}
+
 		if seq <= a.current.last.Seq {
 			break
 		}
@@ -155,6 +157,8 @@ func (a *archive) add(ctx context.Context, list []store.Message) error {
 		records[i] = export.RecordOf(m)
 	}
 	last := records[len(list)-1]
+
+	// Messages within the current segment go into its next supplement.
 	s := a.current
 	if s != nil && last.Seq <= s.last.Seq {
 		prefix := fmt.Sprintf("messages/%019d-", s.start)
@@ -170,15 +174,19 @@ func (a *archive) add(ctx context.Context, list []store.Message) error {
 		s.add(records)
 		return nil
 	}
+
+	// Later messages begin a new file.
 	next := &segment{start: a.collected, first: records[0], last: last, has: map[string]bool{}}
 	if s != nil {
 		next.start = s.last.Seq
 	}
+
 	meta := map[string]string{metaLast: strconv.FormatInt(last.Seq, 10), metaAnchor: last.Fingerprint}
 	key := fmt.Sprintf("messages/%019d%s", next.start, a.format.Extension)
 	if err := a.write(ctx, key, list, meta); err != nil {
 		return err
 	}
+
 	next.add(records)
 	a.keys[next.start] = []string{key}
 	a.starts = append(a.starts, next.start)

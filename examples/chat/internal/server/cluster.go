@@ -29,6 +29,7 @@ func (s *Server) unreachablePort() string {
 func (s *Server) watchOtherServers(ctx context.Context) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
+
 	var firstSeen map[string]time.Time
 	for {
 		var hosts otherServers
@@ -44,9 +45,11 @@ func (s *Server) watchOtherServers(ctx context.Context) error {
 			}
 		}
 		firstSeen = present
+
 		if old := s.others.Swap(&hosts); len(hosts) > 0 && len(*old) == 0 {
 			s.log.Error("another server uses this database", "hosts", []string(hosts), "remedy", hosts.Remedy())
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -7,7 +7,7 @@ import (
 	"github.com/nines-go/nines/internal/proxycheck"
 )
 
-// demoState is what the demo's supervisor asks for, only with Options.Demo.
+// demoState is the response to the demo's supervisor. It is served only with Options.Demo.
 type demoState struct {
 	ID      string            `json:"id"`
 	Name    string            `json:"name"`
@@ -25,6 +25,7 @@ func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
+
 	lead := s.lead.State()
 	state := demoState{
 		ID:      s.node.ID(),
@@ -44,6 +45,7 @@ func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
 	for _, topic := range r.URL.Query()["topic"] {
 		state.Home[topic] = s.hub.Home(topic)
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
 	api.Reply(w, http.StatusOK, state)
 }

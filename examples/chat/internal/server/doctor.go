@@ -67,10 +67,11 @@ func (d *doctor) warnIf(bad bool, area, remedy, format string, args ...any) {
 	d.add(area, level, remedy, format, args...)
 }
 
-// examine looks at everything that this server can see of its surroundings.
+// examine runs the doctor's checks on this server.
 func (s *Server) examine(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout-time.Second)
 	defer cancel()
+
 	d := &doctor{node: s.nodeName()}
 	var wg sync.WaitGroup
 	wg.Go(func() { s.examineCluster(ctx, d) })
@@ -78,6 +79,7 @@ func (s *Server) examine(ctx context.Context) []Finding {
 	wg.Go(func() { s.examineFiles(ctx, d) })
 	wg.Go(func() { s.examineLDAP(ctx, d) })
 	wg.Wait()
+
 	s.examineSettings(d)
 	examineHost(d)
 	return d.sorted()
@@ -95,6 +97,7 @@ func (d *doctor) sorted() []Finding {
 func (s *Server) examineAll(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
+
 	names := map[string]string{}
 	for _, m := range s.node.Members() {
 		names[m.ID] = m.Name
@@ -103,6 +106,7 @@ func (s *Server) examineAll(ctx context.Context) []Finding {
 	if len(ids) == 0 {
 		ids = []string{s.node.ID()}
 	}
+
 	lists := make([][]Finding, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
@@ -114,6 +118,7 @@ func (s *Server) examineAll(ctx context.Context) []Finding {
 		})
 	}
 	wg.Wait()
+
 	all := slices.Concat(lists...)
 	slices.SortStableFunc(all, func(a, b Finding) int { return strings.Compare(a.Node, b.Node) })
 	return all
@@ -126,6 +131,7 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 		d.add("cluster", findingWarn, "set ClusterSettings.Enable on two servers or more", "this server is alone: no other can take over")
 		return
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, m := range s.node.Status().Members {
@@ -143,6 +149,7 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 			}
 			d.add(area, level, r.Remedy, "%s", r.Text)
 		}
+
 		if !other || m.Member.State != cluster.FateAlive {
 			continue
 		}
@@ -153,6 +160,7 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 			d.add("cluster", findingOK, "", "%s is reached through the database", m.Member.Name)
 			continue
 		}
+
 		wg.Go(func() {
 			conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", m.Member.Addr)
 			if err != nil {
@@ -160,15 +168,15 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 				return
 			}
 			conn.Close()
-			if udp { // else a line of its own says it
+			if udp { // Otherwise the node's reason above reports it.
 				d.add("cluster", findingOK, "", "%s answers at %s over TCP and UDP", m.Member.Name, m.Member.Addr)
 			}
 		})
 	}
 }
 
-// examineDatabases reports how each data source responds, and the settings of the master on which
-// promises of this program depend. servers are how many there are.
+// examineDatabases reports how each data source responds, and checks the master's settings on which
+// the chat's guarantees depend. servers is the number of chat servers.
 func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 	for _, src := range s.db.Stats().Sources {
 		switch name := cmp.Or(src.Server, src.Address); {
@@ -180,8 +188,10 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 			d.add("database", findingOK, "", "%s %s responds in %v", src.Role, name, src.Latency.Round(10*time.Microsecond))
 		}
 	}
+
 	c := s.config.Get().SqlSettings
-	need := max(1, servers)*(c.MaxOpenConns+2) + 3 // the probes, and who looks after the database
+	need := max(1, servers)*(c.MaxOpenConns+2) + 3 // with the probes and the database's administrators
+
 	show := func(query string) (string, bool) {
 		var value string
 		if err := s.db.Master().GetContext(ctx, &value, query); err != nil {
@@ -190,16 +200,18 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 		}
 		return value, true
 	}
-	room := func(query string) {
+
+	checkMaxConnections := func(query string) {
 		if text, ok := show(query); ok {
 			n, _ := strconv.Atoi(text)
 			d.warnIf(n < need, "database", fmt.Sprintf("set max_connections to %d or more, or MaxOpenConns lower", need),
 				"max_connections is %d, and all servers together may need %d", n, need)
 		}
 	}
+
 	switch c.DriverName {
 	case "postgres":
-		room(`SHOW max_connections`)
+		checkMaxConnections(`SHOW max_connections`)
 		examinePromotion(ctx, d, c)
 		if v, ok := show(`SHOW fsync`); ok && v != "on" {
 			d.add("database", findingFail, "set fsync to on", "fsync is %s: a power cut can destroy the database", v)
@@ -208,7 +220,7 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 			d.warnIf(v == "off", "database", "set synchronous_commit to on", "synchronous_commit is %s: accepted messages survive a crash of the master only with another value than off", v)
 		}
 	case "mysql":
-		room(`SELECT @@max_connections`)
+		checkMaxConnections(`SELECT @@max_connections`)
 		if v, ok := show(`SELECT @@innodb_flush_log_at_trx_commit`); ok {
 			d.warnIf(v != "1", "database", "set innodb_flush_log_at_trx_commit to 1", "innodb_flush_log_at_trx_commit is %s: accepted messages survive a crash of the master only with 1", v)
 		}
@@ -221,6 +233,7 @@ func examinePromotion(ctx context.Context, d *doctor, c settings.SqlSettings) {
 	if !c.FollowMaster || len(c.DataSourceReplicas) == 0 {
 		return
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, source := range append([]string{c.DataSource}, c.DataSourceReplicas...) {
@@ -229,6 +242,7 @@ func examinePromotion(ctx context.Context, d *doctor, c settings.SqlSettings) {
 			continue
 		}
 		connector.Dialer(&probeDialer{deadline: time.Now().Add(probeTimeout)})
+
 		wg.Go(func() {
 			db := sql.OpenDB(connector)
 			defer db.Close()
@@ -261,7 +275,7 @@ func (s *Server) examineSettings(d *doctor) {
 	}
 }
 
-// examineFiles reports whether all servers see the same files, and how much room there is.
+// examineFiles reports whether all servers see the same files, and how much space is free.
 func (s *Server) examineFiles(ctx context.Context, d *doctor) {
 	if err := s.proof.Check(ctx); err != nil {
 		level := findingFail
@@ -276,20 +290,22 @@ func (s *Server) examineFiles(ctx context.Context, d *doctor) {
 	} else {
 		d.add("files", findingOK, "", "all servers see the same files")
 	}
-	s.examineRoom(d)
+	s.examineDiskSpace(d)
 }
 
-// examineRoom reports the free space of a local directory.
-func (s *Server) examineRoom(d *doctor) {
+// examineDiskSpace reports the free space of a local directory.
+func (s *Server) examineDiskSpace(d *doctor) {
 	f := s.cfg.FileSettings
 	if f.DriverName != "local" {
 		return
 	}
+
 	free, total, err := diskSpace(f.Directory)
 	if err != nil {
 		d.add("files", findingFail, "mount it again", "%s cannot be looked at: %v", f.Directory, err)
 		return
 	}
+
 	const gib = 1 << 30
 	text := fmt.Sprintf("%.1f of %.1f GiB are free in %s", float64(free)/gib, float64(total)/gib, f.Directory)
 	switch remedy := "make room, or delete old messages by DataRetentionSettings"; {
@@ -300,10 +316,10 @@ func (s *Server) examineRoom(d *doctor) {
 	}
 }
 
-// wantedFiles is how many files a server should be able to open: a socket is one.
+// wantedFiles is how many files a server should be able to open. Each socket counts as one.
 const wantedFiles = 65536
 
-// kernel are values that thousands of sockets need; deploy/sysctl.conf sets them.
+// kernel lists the kernel parameters that thousands of sockets need. deploy/sysctl.conf sets them.
 var kernel = []struct {
 	name string
 	good func(int) bool
@@ -320,6 +336,7 @@ func examineHost(d *doctor) {
 		d.warnIf(limit < wantedFiles, "limits", fmt.Sprintf("set LimitNOFILE=%d in the systemd unit, or nofile in limits.conf", wantedFiles),
 			"this process may open %d files, and each socket is one", limit)
 	}
+
 	for _, k := range kernel {
 		text, err := os.ReadFile("/proc/sys/" + strings.ReplaceAll(k.name, ".", "/"))
 		if err != nil {

@@ -30,6 +30,8 @@ type trialEditor struct {
 	server *Server
 }
 
+// Apply previews the edit and tries the resulting settings. Only then does it save, if the edit
+// asks for that.
 func (e trialEditor) Apply(ctx context.Context, edit inspect.Edit) (inspect.Outcome, error) {
 	old := e.server.config.Get()
 	preview := edit
@@ -38,10 +40,12 @@ func (e trialEditor) Apply(ctx context.Context, edit inspect.Edit) (inspect.Outc
 	if err != nil {
 		return out, err
 	}
+
 	next, err := edited(*old, edit, out.Changes)
 	if err != nil {
 		return out, err
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, e.server.opts.Slack.Of(trialTimeout))
 	defer cancel()
 	if err = (trial{e.server, old, next}).run(bounded); err != nil || !edit.Save {

@@ -14,8 +14,11 @@ import (
 )
 
 const (
-	exportBatch = 5000        // messages of a file
-	exportAge   = time.Minute // of a message before it is exported: all that have a lower number are there by then
+	exportBatch = 5000 // messages in a file
+
+	// exportAge is the age at which a message is exported. By then, all messages with lower numbers
+	// are committed.
+	exportAge = time.Minute
 )
 
 // messageExport writes new messages to the store of exports.
@@ -32,6 +35,7 @@ func (s *Server) refuseExportFormat(ctx context.Context) error {
 	if refusal == nil {
 		return nil
 	}
+
 	var name string
 	if s.db.Master().GetContext(ctx, &name, `SELECT name FROM nines_job_schedules WHERE name='export'`) != nil {
 		return refusal
@@ -50,7 +54,8 @@ func (s *Server) addExport() error {
 	return s.work.Schedule("export", jobs.Daily(s.cfg.MessageExportSettings.DailyRunTime), messageExport{}, nil)
 }
 
-// export writes each message to one file, whichever server runs it and however often it is cut off.
+// export writes each message to exactly one file, whichever server runs it and however often it is
+// interrupted.
 func (s *Server) export(ctx context.Context, job *jobs.Job[messageExport]) error {
 	for total := 0; ; {
 		c, err := s.openExportCursor(ctx)
@@ -102,6 +107,7 @@ func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &exportCursor{store: s.store, archive: a}
 	for _, key := range slices.Backward(a.anchors()) {
 		seq, anchor, err := a.anchor(ctx, key)
@@ -111,6 +117,7 @@ func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
 		if anchor == "" {
 			continue
 		}
+
 		m, err := s.store.MessageUpTo(ctx, seq)
 		if err != nil && !errors.Is(err, store.ErrNotFound) {
 			return nil, err
@@ -131,6 +138,7 @@ func (c *exportCursor) next(ctx context.Context) (missing []store.Message, err e
 		if err != nil || len(list) == 0 {
 			return nil, err
 		}
+
 		s, err := c.archive.find(ctx, list[0].Seq)
 		if err != nil {
 			return nil, err
@@ -139,6 +147,7 @@ func (c *exportCursor) next(ctx context.Context) (missing []store.Message, err e
 			c.after = list[len(list)-1].Seq
 			return list, nil
 		}
+
 		// Messages up to s.start are in files that the operator has moved away, unless their
 		// numbers were given out again. Then they are newer than s.first, and the database has lost
 		// s.first.
@@ -150,6 +159,7 @@ func (c *exportCursor) next(ctx context.Context) (missing []store.Message, err e
 			}
 			sameHistory = export.Fingerprint(m) == s.first.Fingerprint
 		}
+
 		for _, m := range list {
 			if m.Seq > s.last.Seq {
 				break

@@ -14,10 +14,11 @@ import (
 )
 
 func (s *Server) openExtensions() (err error) {
-	// The store has them all: what is here is a copy for the time of this process.
+	// The file store has all extensions. This folder is a copy that lasts as long as the process.
 	if s.extensionDir, err = os.MkdirTemp("", "nines-chat-extensions-"); err != nil {
 		return fmt.Errorf("there is no place for a temporary folder (%v): set TMPDIR to one that this process may write", settings.Cause(err))
 	}
+
 	s.extensions, err = mirror.New(mirror.Config{
 		Store:     s.files,
 		Cluster:   s.node,
@@ -33,16 +34,17 @@ func (s *Server) openExtensions() (err error) {
 // extensionFigures are shown on the console.
 type extensionFigures struct {
 	Extensions []api.Installed
-	Failed     int // that this server should have and has not
+	Failed     int // extensions that this server should have and lacks
 }
 
 func (s *Server) extensionCard() console.Card {
 	const prompt = "its ID"
-	turn := func(on bool) func(context.Context, string) error {
+	setEnabled := func(on bool) func(context.Context, string) error {
 		return func(ctx context.Context, id string) error {
 			return notInstalled(s.extensions.SetEnabled(ctx, id, on), id)
 		}
 	}
+
 	return console.Of("extensions", func() extensionFigures {
 		f := extensionFigures{Extensions: []api.Installed{}, Failed: s.extensions.Stats().Failed}
 		for _, e := range s.extensions.List() {
@@ -50,12 +52,12 @@ func (s *Server) extensionCard() console.Card {
 		}
 		return f
 	}, s.extensions.Check,
-		console.Action{Name: "enable", Ask: prompt, Run: turn(true)},
-		console.Action{Name: "disable", Ask: prompt, Run: turn(false)},
+		console.Action{Name: "enable", Ask: prompt, Run: setEnabled(true)},
+		console.Action{Name: "disable", Ask: prompt, Run: setEnabled(false)},
 		console.Action{Name: "remove", Ask: prompt, Run: func(ctx context.Context, id string) error { return notInstalled(s.extensions.Remove(ctx, id), id) }})
 }
 
-// notInstalled says in a sentence that an extension is not there.
+// notInstalled replaces fs.ErrNotExist with an error that explains it to an operator.
 func notInstalled(err error, id string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("no extension %q is installed: `chat extension list` shows those that are", id)

@@ -30,27 +30,31 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	if !c.FollowMaster {
 		return errors.New("SqlSettings.FollowMaster is false: set it and reload, so that the servers follow the new master")
 	}
+
 	// The flag is set before the other servers are polled, so of two failovers at least one sees the
 	// other.
 	if !s.failingOver.CompareAndSwap(false, true) {
 		return errFailingOver
 	}
 	defer s.failingOver.Store(false)
-	if err := s.noMaster(ctx); err != nil {
+
+	if err := s.requireNoMaster(ctx); err != nil {
 		return err
 	}
+
 	candidates := append([]string{c.DataSource}, c.DataSourceReplicas...)
 	probes := s.probeAll(ctx, slices.Concat(candidates, c.DataSourceSearchReplicas))
 	if names := streamingFromMaster(probes); len(names) > 0 {
 		return fmt.Errorf("the master still streams to %s: stop it first; if its machine is off, "+
 			"try again after wal_receiver_timeout (a minute by default)", strings.Join(names, ", "))
 	}
+
 	var best probe
 	var errs []error
 	for _, p := range probes {
 		switch {
 		case !slices.Contains(candidates, p.source):
-		case p.mayBeMaster(): // It has come back since noMaster asked.
+		case p.mayBeMaster(): // It has come back since requireNoMaster ran.
 			return masterResponds([]string{p.String()})
 		case !strings.Contains(dbrouter.Redact(p.source), arg):
 		case p.err != nil:
@@ -62,6 +66,7 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	if best.source == "" {
 		return errors.Join(append([]error{fmt.Errorf("no reachable replica has %q in its data source: start one", arg)}, errs...)...)
 	}
+
 	s.log.Warn("promoting a replica to master", "replica", best.String(), "received", best.received)
 	if err := promote(ctx, best.source); err != nil {
 		return fmt.Errorf("%s is not promoted yet (%w): run pg_ctl promote there; promote no other replica while "+
@@ -77,12 +82,13 @@ func masterResponds(masters []string) error {
 		strings.Join(masters, ", "))
 }
 
-// noMaster asks every server whether it reaches a master.
-func (s *Server) noMaster(ctx context.Context) error {
+// requireNoMaster fails unless every server reports that it reaches no master.
+func (s *Server) requireNoMaster(ctx context.Context) error {
 	ids := s.node.Alive()
 	if !slices.Contains(ids, s.node.ID()) {
 		ids = append(slices.Clip(ids), s.node.ID())
 	}
+
 	errs := make([]error, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
@@ -100,7 +106,7 @@ func (s *Server) noMaster(ctx context.Context) error {
 	return cmp.Or(errs...) // The others usually see the same.
 }
 
-// reportMasters responds to noMaster.
+// reportMasters responds to the request of requireNoMaster.
 func (s *Server) reportMasters(ctx context.Context, from string, _ struct{}) ([]string, error) {
 	if from != s.node.ID() && s.failingOver.Load() {
 		return nil, errFailingOver
@@ -118,6 +124,7 @@ func (s *Server) masters(ctx context.Context) []string {
 		defer cancel()
 		_ = s.db.Master().GetContext(ctx, &inPool, `SELECT NOT pg_is_in_recovery()`)
 	})
+
 	c := s.config.Get().SqlSettings
 	list := []string{}
 	for _, p := range s.probeAll(ctx, append([]string{c.DataSource}, c.DataSourceReplicas...)) {
@@ -125,6 +132,7 @@ func (s *Server) masters(ctx context.Context) []string {
 			list = append(list, p.String())
 		}
 	}
+
 	wg.Wait()
 	if inPool && len(list) == 0 {
 		list = append(list, "that "+s.nodeName()+" has open connections to")
@@ -132,12 +140,14 @@ func (s *Server) masters(ctx context.Context) []string {
 	return list
 }
 
+// promote promotes a PostgreSQL standby, and waits up to 30 s for that to finish.
 func promote(ctx context.Context, source string) error {
 	db, err := sql.Open("postgres", source)
 	if err != nil {
 		return dbrouter.RedactError("postgres", source, err)
 	}
 	defer db.Close()
+
 	var done bool
 	if err := db.QueryRowContext(ctx, `SELECT pg_promote(true, 30)`).Scan(&done); err != nil {
 		return dbrouter.RedactError("postgres", source, err)

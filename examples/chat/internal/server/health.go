@@ -61,6 +61,7 @@ func (s *Server) checkDatabase(ctx context.Context) error {
 func (s *Server) failure(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	for _, c := range []struct {
 		name  string
 		check func(context.Context) error
@@ -75,7 +76,7 @@ func (s *Server) failure(ctx context.Context) error {
 	return nil
 }
 
-// ping is for load balancers: 200 only while the server takes work.
+// ping is the check for load balancers. It responds with 200 only while the server is ready.
 func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	if err := s.page.Ready(r.Context()); err != nil {
@@ -88,5 +89,6 @@ func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 		api.Reply(w, http.StatusServiceUnavailable, map[string]string{"status": "UNHEALTHY", "reason": reason})
 		return
 	}
+
 	api.Reply(w, http.StatusOK, map[string]string{"status": "OK", "node": s.nodeName()})
 }

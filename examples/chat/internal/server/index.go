@@ -20,7 +20,7 @@ type searchIndex struct{}
 // Kind names the job.
 func (searchIndex) Kind() string { return "search-index" }
 
-// indexPosition is how far a run has come, in the order of names.
+// indexPosition is the progress of a run, in the order of file names.
 type indexPosition struct {
 	After string
 	Done  int
@@ -28,9 +28,9 @@ type indexPosition struct {
 
 const (
 	indexInterval = 5 * time.Minute
-	indexBatch    = 100       // files between two savings of the position
-	indexBytes    = 256 << 10 // of a file; what comes behind is not found
-	indexFaults   = 3         // files in a row that are there and cannot be read: it is the store
+	indexBatch    = 100       // files between two saves of the position
+	indexBytes    = 256 << 10 // how much of a file is searchable
+	indexFaults   = 3         // consecutive existing but unreadable files that mean that the store is failing
 )
 
 func (s *Server) addIndex() error {
@@ -40,13 +40,14 @@ func (s *Server) addIndex() error {
 	return s.work.Schedule("search-index", jobs.Every(indexInterval), searchIndex{}, nil)
 }
 
-// indexFiles passes over the files that are not in the index. After a crash or a deploy it goes on
-// behind the last position; one that cannot be read is tried again by the next run.
+// indexFiles adds the files that are not in the index yet. After a crash or a deploy it resumes
+// from its last saved position. A file that cannot be read is left to the next run.
 func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) error {
 	var at indexPosition
 	if _, err := job.Resume(&at); err != nil {
 		return err
 	}
+
 	var unread []string
 	faults := 0
 	for {
@@ -54,6 +55,7 @@ func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) err
 		if err != nil {
 			return err
 		}
+
 		for _, f := range list {
 			text, err := s.textOf(ctx, f)
 			switch {
@@ -73,9 +75,11 @@ func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) err
 			if err != nil {
 				return fmt.Errorf("file %q: %w", f.Name, err)
 			}
+
 			at.After = f.Name
 			at.Done++
 		}
+
 		if left <= len(list) {
 			break
 		}
@@ -84,19 +88,21 @@ func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) err
 			return err
 		}
 	}
+
 	if len(unread) > 0 {
 		return jobs.Warn(fmt.Errorf("%d files cannot be read, the next run tries again: %s", len(unread), strings.Join(unread[:min(len(unread), 20)], " ")))
 	}
 	return nil
 }
 
-// textOf is the beginning of a text file, and nothing of others.
+// textOf returns the beginning of a text or JSON file, and "" for any other file.
 func (s *Server) textOf(ctx context.Context, f store.Unindexed) (string, error) {
 	file, err := s.files.Open(ctx, f.Name)
 	if err != nil {
 		return "", err
 	}
 	defer file.Close()
+
 	if kind := file.Object().ContentType; !strings.HasPrefix(kind, "text/") && kind != "application/json" {
 		return "", nil
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// retention deletes what is too old, sessions that have expired, and uploads without a message.
+// retention is the job that deletes old messages, expired sessions and uploads without a message.
 type retention struct{}
 
 // Kind names the job.
 func (retention) Kind() string { return "retention" }
 
-// heartbeat counts its runs, in demo mode.
+// heartbeat is a job that counts its own runs. Only the demo has it.
 type heartbeat struct{}
 
 // Kind names the job.
@@ -34,18 +34,21 @@ func (s *Server) addJobs() error {
 	if err := s.addLDAPSync(); err != nil {
 		return err
 	}
+
 	if err := jobs.AddWorker(s.work, s.retain, &jobs.WorkerOptions{Timeout: time.Hour}); err != nil {
 		return err
 	}
 	if err := s.scheduleRetention(); err != nil {
 		return err
 	}
+
 	if err := s.addExport(); err != nil {
 		return err
 	}
 	if err := s.addIndex(); err != nil {
 		return err
 	}
+
 	if !s.opts.Demo {
 		return nil
 	}
@@ -67,14 +70,16 @@ func (s *Server) deleteOldMessages(ctx context.Context, job *jobs.Job[retention]
 	if !c.EnableMessageDeletion {
 		return nil
 	}
+
 	cutoff := time.Now().Add(-c.Period())
 	last := int64(math.MaxInt64)
-	if s.exports != nil { // what is to be exported stays until it has been
+	if s.exports != nil { // A message is kept until it has been exported.
 		var err error
 		if last, err = s.exported(ctx); err != nil {
 			return err
 		}
 	}
+
 	for total := int64(0); ; {
 		n, err := s.store.DeleteBefore(ctx, cutoff, last, retentionBatch)
 		if err != nil {
@@ -85,19 +90,22 @@ func (s *Server) deleteOldMessages(ctx context.Context, job *jobs.Job[retention]
 		if err := job.Progress(ctx, 100, fmt.Sprintf("%d messages deleted", total)); err != nil {
 			return err
 		}
+
 		if n < retentionBatch {
 			return nil
 		}
 	}
 }
 
-// beat counts in the transaction that completes the job: once for each slot, whatever fails.
+// beat counts a run in the transaction that completes the job, so each slot of the schedule is
+// counted once, whatever fails.
 func (s *Server) beat(ctx context.Context, job *jobs.Job[heartbeat]) error {
 	tx, err := s.store.Begin(ctx)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback() // after Commit it does nothing
+
 	if err := s.store.Beat(ctx, tx, s.nodeName()); err != nil {
 		return err
 	}

@@ -17,10 +17,12 @@ func (s *Server) openLDAP(ctx context.Context) (*ldapdir.Directory, error) {
 	if !c.Enable {
 		return nil, nil
 	}
+
 	if c.ConnectionSecurity == "" || c.SkipCertificateVerification {
 		s.log.Warn("passwords are sent to the LDAP server without verified TLS",
 			"remedy", "set LdapSettings.ConnectionSecurity and CAFile")
 	}
+
 	part := ldapSchema()
 	if err := s.db.Migrate(ctx, part.Name, part.Files); err != nil {
 		s.log.Warn("the table of LDAP entries cannot be created", "error", err,
@@ -37,6 +39,7 @@ func (s *Server) addLDAPSync() error {
 		}
 		return s.api.LDAP.Sync(ctx, job, s.api.RevokeAll)
 	}
+
 	if err := jobs.AddWorker(s.work, sync, &jobs.WorkerOptions{MaxAttempts: 5}); err != nil || !c.Syncs() {
 		return err
 	}
@@ -79,6 +82,7 @@ func (s *Server) examineLDAP(ctx context.Context, d *doctor) {
 func (s *Server) checkLDAPSync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Slack.Of(time.Second))
 	defer cancel()
+
 	for job, err := range s.work.List(ctx, jobs.Filter{Schedule: "ldap-sync", Limit: 10}) {
 		switch {
 		case err != nil: // The cards of the database and the jobs report it.

@@ -26,12 +26,14 @@ type signInLimiter struct {
 	alone   atomic.Pointer[error] // why current counts in memory, or nil
 }
 
+// openLimiter opens the limiter on the master, or else on an SQLite database in memory.
 func (s *Server) openLimiter(ctx context.Context) error {
 	s.limiter = &signInLimiter{shared: ratelimit.Config{DB: s.db.Master(), Logger: s.log}}
 	shared := s.limiter.share(ctx)
 	if shared == nil || ctx.Err() != nil {
 		return shared
 	}
+
 	var own *ratelimit.Limiter
 	var err error
 	if s.ownCounts, err = sqlx.Open("sqlite", ":memory:"); err == nil {
@@ -42,6 +44,7 @@ func (s *Server) openLimiter(ctx context.Context) error {
 		return errors.Join(shared, err)
 	}
 	s.limiter.current.Store(own)
+
 	card := console.Card{Name: "sign-in limits", Check: s.limiter.checkShared, Readiness: console.Advisory}
 	s.log.Warn("a feature is limited", "feature", card.Name, "error", card.Check(ctx), "remedy", limiterRemedy)
 	s.degraded = append(s.degraded, card)
@@ -75,6 +78,7 @@ func (l *signInLimiter) Run(ctx context.Context) error {
 		stop()
 		wg.Wait()
 	}
+
 	return l.current.Load().Run(ctx)
 }
 

@@ -46,6 +46,7 @@ func (s *Server) metrics() http.Handler {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chat_max_requests", Help: "Requests that are served at once."},
 			func() float64 { return float64(s.config.Get().ServiceSettings.MaxRequests) }),
 	)
+
 	handler := promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if proxycheck.Direct(r) != nil && s.checkToken(r) != nil {

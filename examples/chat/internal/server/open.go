@@ -34,12 +34,14 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 			}
 		}
 	}()
+
 	if listener, err = s.listen(ctx); err != nil {
 		return nil, err
 	}
 	if err = s.tryGossip(ctx); err != nil {
 		return listener, err
 	}
+
 	if s.tls, err = s.cfg.ClusterSettings.LoadTLS(s.log); err != nil {
 		return listener, err
 	}
@@ -51,6 +53,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err = s.tryNames(ctx); err != nil {
 		return listener, err
 	}
+
 	if s.cfg.FileSettings.DriverName == settings.DriverS3 { // leaves nothing in the bucket
 		s.files, err = s.cfg.FileSettings.Open(ctx, s.log)
 	} else {
@@ -59,6 +62,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err != nil {
 		return listener, err
 	}
+
 	if err = s.openDatabase(ctx); err != nil {
 		return listener, err
 	}
@@ -68,6 +72,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if unfinished, err = s.migrate(ctx, listener); err != nil {
 		return listener, err
 	}
+
 	if s.files == nil {
 		if s.files, err = s.cfg.FileSettings.Open(ctx, s.log); err != nil {
 			return listener, err
@@ -78,6 +83,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 			return listener, err
 		}
 	}
+
 	if err = s.wire(ctx, listener.Addr()); err == nil && unfinished != nil {
 		s.parts = append(s.parts, func(ctx context.Context) error { s.finish(ctx, unfinished); return nil })
 	}
@@ -111,10 +117,12 @@ func (s *Server) tryGossip(ctx context.Context) error {
 	if !c.Enable {
 		return nil
 	}
+
 	addr, port := c.GossipAddr()
 	if port > 0 {
 		addr = net.JoinHostPort(addr, strconv.Itoa(port))
 	}
+
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", addr)
 	if err == nil {
@@ -135,6 +143,7 @@ func (s *Server) tryNames(ctx context.Context) error {
 	if !c.Enable {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	for setting, name := range map[string]string{"AdvertiseAddress": c.AdvertiseAddress, "OverrideHostname": c.OverrideHostname} {
@@ -151,13 +160,14 @@ func (s *Server) tryNames(ctx context.Context) error {
 	return nil
 }
 
-// tryDirectory reports why dir cannot be written. It is not made when it is missing: that is more
-// often a disk that is not mounted.
+// tryDirectory reports why dir cannot be written. It does not create a missing directory, because
+// the likelier cause is a disk that is not mounted.
 func tryDirectory(dir string) error {
 	remedy := "give a directory that this process may write and that all servers share"
 	bad := func(err error) error {
 		return fmt.Errorf("FileSettings.Directory %q cannot be written (%v): %s", dir, settings.Cause(err), remedy)
 	}
+
 	info, err := os.Stat(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		remedy = "create it, or mount the disk that holds it"
@@ -168,6 +178,7 @@ func tryDirectory(dir string) error {
 	if err != nil {
 		return bad(err)
 	}
+
 	f, err := os.CreateTemp(dir, ".nines-try-")
 	if err != nil {
 		return bad(err)
@@ -190,13 +201,14 @@ func (s *Server) openDatabase(ctx context.Context) (err error) {
 	if s.db, err = dbrouter.Open(ctx, cfg); err != nil {
 		return &databaseError{err}
 	}
+
 	s.store = store.New(s.db)
 	s.store.Slack = s.opts.Slack
 	return nil
 }
 
-// databaseError says that it is about SqlSettings; dbrouter names the setting, its value and what
-// to do.
+// databaseError attributes an error of dbrouter to SqlSettings. The error itself names the setting,
+// its value and the remedy.
 type databaseError struct{ err error }
 
 func (e *databaseError) Error() string {

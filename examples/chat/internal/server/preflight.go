@@ -12,14 +12,16 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
-// Preflight lists what a server with this configuration would meet on this machine, without being
-// one: it changes no table and no upload. An error is one of the configuration itself.
+// Preflight runs the doctor's checks for a server with this configuration on this machine, without
+// starting one. It changes no table and no upload. An error means that the configuration is
+// invalid.
 func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 	log := slog.New(slog.DiscardHandler)
 	conf, err := src.Open(log)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Server{config: conf, cfg: *conf.Get(), log: log}
 	d := &doctor{node: s.nodeName()}
 	try := func(area string, err error, good string, args ...any) bool {
@@ -30,6 +32,7 @@ func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 		d.add(area, findingOK, "", good, args...)
 		return true
 	}
+
 	listener, err := s.listen(ctx)
 	if try("ports", err, "%s is free for requests", s.cfg.ServiceSettings.ListenAddress) {
 		listener.Close()
@@ -42,21 +45,23 @@ func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 			d.add("cluster", findingFail, "", "%v", err)
 		}
 	}
+
 	if f := s.cfg.FileSettings; f.DriverName == settings.DriverS3 {
 		files, err := f.Open(ctx, log)
 		if try("files", err, "the bucket %s answers", f.AmazonS3Bucket) {
 			files.Close()
 		}
 	} else if try("files", tryDirectory(f.Directory), "%s can be written", f.Directory) {
-		s.examineRoom(d)
+		s.examineDiskSpace(d)
 	}
+
 	s.preflightDatabase(ctx, d)
 	s.examineSettings(d)
 	examineHost(d)
 	return d.sorted(), nil
 }
 
-// preflightDatabase looks at the databases, and at the servers that have registered there.
+// preflightDatabase examines the databases, and the servers that have registered there.
 func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -67,6 +72,7 @@ func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 	}
 	defer db.Close()
 	s.db = db
+
 	var rows []struct {
 		Name string `db:"clustername"`
 		Host string `db:"hostname"`
@@ -74,14 +80,16 @@ func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 		Ping int64  `db:"lastpingat"`
 	}
 	others := 0
-	if s.cfg.ClusterSettings.Enable { // an error is a database that no server has seen yet
+	if s.cfg.ClusterSettings.Enable { // The query fails on a database that no server has used yet.
 		_ = db.Master().SelectContext(ctx, &rows, `SELECT clustername, hostname, gossipport, lastpingat FROM ClusterDiscovery`)
 	}
+
 	var wg sync.WaitGroup
 	for _, r := range rows {
 		if r.Name != s.cfg.ClusterSettings.ClusterName || time.Since(time.UnixMilli(r.Ping)) > 2*time.Minute {
 			continue
 		}
+
 		others++
 		if s.cfg.ClusterSettings.Links == settings.LinksSQL || isPlaceholder(r.Host) {
 			d.add("cluster", findingOK, "", "another server has registered, and is reached through the database")
@@ -99,6 +107,7 @@ func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 		})
 	}
 	wg.Wait()
+
 	if others == 0 && s.cfg.ClusterSettings.Enable {
 		d.add("cluster", findingOK, "", "no other server of cluster %q has registered in the last minutes", s.cfg.ClusterSettings.ClusterName)
 	}

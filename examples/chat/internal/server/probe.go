@@ -95,6 +95,7 @@ func streamingFromMaster(probes []probe) (names []string) {
 			hasRoot = true
 		}
 	}
+
 	if hasRoot && len(names) <= senders {
 		return nil
 	}
@@ -121,6 +122,7 @@ func (d *probeDialer) DialTimeout(network, address string, timeout time.Duration
 	} else {
 		d.possible.Store(true)
 	}
+
 	if err == nil {
 		time.AfterFunc(time.Until(d.deadline), func() { conn.Close() }) // The driver resets deadlines.
 	}

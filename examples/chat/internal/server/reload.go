@@ -50,15 +50,16 @@ func (c liveConfig) Check(ctx context.Context) error {
 
 func (c liveConfig) Secrets() []string { return settings.Secrets(c.Store) }
 
-// applyInterval is how often a configuration is tried again that a part could not follow: a new
-// master that does not respond yet.
+// applyInterval is how often a configuration is retried that a part could not apply, such as one
+// with a new master that does not respond yet.
 const applyInterval = 5 * time.Second
 
-// follow has all parts follow the configuration, whoever changed it, until ctx ends.
+// follow applies every change of the configuration to the parts, whoever made it, until ctx ends.
 func (s *Server) follow(ctx context.Context) error {
 	if err := s.cfg.ServiceSettings.CheckSiteURL(); err != nil {
 		s.log.Warn("the path of SiteURL is ignored", "error", err)
 	}
+
 	changed := make(chan struct{}, 1)
 	defer s.config.OnChange(func(_, _ *settings.Config) {
 		select {
@@ -66,6 +67,7 @@ func (s *Server) follow(ctx context.Context) error {
 		default:
 		}
 	})()
+
 	tick := time.NewTicker(applyInterval)
 	defer tick.Stop()
 	for {
@@ -92,6 +94,7 @@ func (s *Server) apply(ctx context.Context) error {
 	if old == now {
 		return nil
 	}
+
 	applied := *now // except for what fails, so that a correction is compared with what is in effect
 	var errs []error
 	if a, b := old.SqlSettings, now.SqlSettings; !reflect.DeepEqual(a, b) {
@@ -99,20 +102,24 @@ func (s *Server) apply(ctx context.Context) error {
 			applied.SqlSettings, errs = a, append(errs, &databaseError{err})
 		}
 	}
+
 	if a, b := old.ClusterSettings, now.ClusterSettings; b.Enable && !slices.Equal(a.EncryptionKeys, b.EncryptionKeys) {
 		if err := s.node.SetKeys(b.Keys()); err != nil {
 			applied.ClusterSettings, errs = a, append(errs, fmt.Errorf("ClusterSettings.EncryptionKeys: %w", err))
 		}
 	}
+
 	if a, b := old.DataRetentionSettings, now.DataRetentionSettings; a.DeletionJobStartTime != b.DeletionJobStartTime {
 		if err := s.scheduleRetention(); err != nil {
 			applied.DataRetentionSettings = a
 			errs = append(errs, fmt.Errorf("DataRetentionSettings.DeletionJobStartTime: %w", err))
 		}
 	}
+
 	if a, b := old.LogSettings, now.LogSettings; a.ConsoleLevel != b.ConsoleLevel {
 		s.logs.Console.SetLevel(b.Level(), 0)
 	}
+
 	err := errors.Join(errs...)
 	if err == nil {
 		s.inUse.cfg = now
@@ -120,6 +127,7 @@ func (s *Server) apply(ctx context.Context) error {
 		s.log.Info("configuration in use", "hash", s.config.Hash())
 		return nil
 	}
+
 	s.inUse.cfg = &applied
 	if last := s.inUse.failure.Swap(&err); last == nil || (*last).Error() != err.Error() {
 		s.log.Error("configuration cannot be applied; the previous one stays in effect", "error", err)

@@ -12,6 +12,7 @@ func (s *Server) handler() http.Handler {
 		s.log.Warn("console admits local requests without a credential; a proxy on this machine can make it public",
 			"remedy", "set ServiceSettings.AdminToken")
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("/", s.api)
 	mux.HandleFunc("GET /api/v4/system/ping", s.ping)
@@ -19,6 +20,7 @@ func (s *Server) handler() http.Handler {
 		mux.Handle("GET "+path, s.page.Health())
 	}
 	mux.Handle("GET /metrics", s.metrics())
+
 	mux.Handle("/admin/ha/", s.adminHandler())
 	mux.Handle("GET /admin/ha/users", s.admin(http.HandlerFunc(s.api.ListAccounts)))
 	mux.Handle("POST /admin/ha/users", s.admin(s.api.SameOrigin(http.HandlerFunc(s.api.ChangeAccount))))
@@ -29,9 +31,9 @@ func (s *Server) handler() http.Handler {
 	return s.api.Secure(mux)
 }
 
-// streams cancels the console's requests at shutdown. nines.Run would wait for an action, such as a
-// drain, that can take minutes.
-func (s *Server) streams(next http.Handler) http.Handler {
+// cancelAtShutdown cancels the console's requests at shutdown. Otherwise nines.Run would wait for
+// an action, such as a drain, that can take minutes.
+func (s *Server) cancelAtShutdown(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		var wg sync.WaitGroup
@@ -44,6 +46,7 @@ func (s *Server) streams(next http.Handler) http.Handler {
 		})
 		defer wg.Wait()
 		defer cancel()
+
 		next.ServeHTTP(w, r.WithContext(ctx))
 	})
 }

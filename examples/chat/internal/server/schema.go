@@ -34,19 +34,21 @@ func Schemas() []Part {
 		{"cluster_links", cluster.SQLLinksMigrations()}, ldapSchema()}
 }
 
-// Migrate brings all tables up to date, as the servers do when they start, and names what is. Any
-// number of processes may do it at once.
+// Migrate brings all tables up to date, as the servers do when they start, and returns the names of
+// the parts that are complete. Any number of processes may call it at once.
 func Migrate(ctx context.Context, src settings.Source, log *slog.Logger) (done []string, err error) {
 	conf, err := src.Open(log)
 	if err != nil {
 		return nil, err
 	}
+
 	c := conf.Get().SqlSettings
 	db, err := dbrouter.Open(ctx, c.RouterConfig(log))
 	if err != nil {
 		return nil, &databaseError{err}
 	}
 	defer db.Close()
+
 	for _, p := range Schemas() {
 		complete, err := migrateInAdvance(ctx, db, p, log)
 		if err != nil {
@@ -64,6 +66,7 @@ func Migrate(ctx context.Context, src settings.Source, log *slog.Logger) (done [
 func migrateInAdvance(ctx context.Context, db *dbrouter.Router, p Part, log *slog.Logger) (complete bool, err error) {
 	u := startUpgrade(ctx, db, p)
 	defer u.stop()
+
 	for reported := 0; ; {
 		stall, err := u.wait(ctx)
 		switch {

@@ -40,9 +40,9 @@ import (
 type Options struct {
 	Network cluster.Network   // of the cluster's traffic; nil is the host's
 	Demo    bool              // sign-in by name alone, /demo/state, a heartbeat job, the console's buttons without a token
-	Ready   func(addr string) // called once, when the server takes work for the first time, with its HTTP address
-	Logger  *slog.Logger      // nil: stderr, as LogSettings say
-	Reload  <-chan os.Signal  // the configuration is read again on each
+	Ready   func(addr string) // called once with the HTTP address, when the server first becomes ready
+	Logger  *slog.Logger      // nil means stderr, as configured by LogSettings
+	Reload  <-chan os.Signal  // each value reloads the configuration
 
 	// Extend, if set, is called before the server starts. It may register workers, and may return a
 	// function that runs until its context ends.
@@ -101,6 +101,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 		return err
 	}
 	defer func() { logs.Close(err) }()
+
 	s := &Server{
 		config:  conf,
 		cfg:     *conf.Get(),
@@ -110,6 +111,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 		logs:    logs,
 		closing: make(chan struct{}),
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -119,6 +121,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 		case <-ctx.Done():
 		}
 	}()
+
 	listener, err := s.open(ctx)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -130,6 +133,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 		}
 		return err
 	}
+
 	settings.LogIgnored(s.log, conf) // A failed start reports only its cause.
 	defer s.log.Info("server stopped")
 	return s.serve(ctx, listener)
@@ -173,6 +177,7 @@ func (s *Server) announce(ctx context.Context, addr net.Addr) error {
 			return nil
 		}
 	}
+
 	s.log.Info("server ready", "addr", addr.String(), "node_id", s.node.ID())
 	if s.opts.Ready != nil {
 		s.opts.Ready(addr.String())

@@ -21,6 +21,8 @@ type trial struct {
 	old, next *settings.Config
 }
 
+// run runs all steps concurrently, and joins their errors in the order of their sections. ctx must
+// have a deadline.
 func (t trial) run(ctx context.Context) error {
 	steps := map[string]func(context.Context) error{
 		"SqlSettings": t.databases, "FileSettings": t.files, "LdapSettings": t.ldap, "ClusterSettings": t.cluster,
@@ -31,6 +33,7 @@ func (t trial) run(ctx context.Context) error {
 		results[section] = result
 		go func() { result <- step(ctx) }() // A disk that hangs ignores ctx, so nothing waits for this.
 	}
+
 	deadline, _ := ctx.Deadline()
 	deadline = deadline.Add(time.Second) // A step that has timed out can say more.
 	var errs []error
@@ -56,6 +59,7 @@ func (t trial) files(ctx context.Context) error {
 		}
 		return store.Close()
 	}
+
 	var errs []error
 	oldUploads, oldExports := t.old.Stores()
 	uploads, exports := t.next.Stores()
@@ -84,6 +88,7 @@ func (t trial) cluster(ctx context.Context) error {
 	if !next.Enable {
 		return nil
 	}
+
 	var errs []error
 	if !old.Enable && !t.server.cfg.ClusterSettings.Enable { // Otherwise this server has the port.
 		starting := &Server{cfg: *t.next}
@@ -99,13 +104,14 @@ func (t trial) cluster(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// checkKeyChange refuses keys that a server with the old ones could not talk to, because that server
-// would never receive them. A server that is away may be several changes behind, so only additions
-// are safe then.
+// checkKeyChange refuses keys with which a server that has the old ones could not communicate,
+// because that server would never receive them. A server that is not running may be several changes
+// behind, so only additions are safe then.
 func checkKeyChange(old, next []string, members []cluster.Member) error {
 	if len(old) == 0 || len(next) == 0 { // That takes a restart.
 		return nil
 	}
+
 	if !slices.Contains(old, next[0]) || !slices.Contains(next, old[0]) {
 		return errors.New("ClusterSettings.EncryptionKeys would cut off each server that still has the old ones: " +
 			"replace a key in three saves, as [old, new], then [new, old], then [new]")
@@ -113,6 +119,7 @@ func checkKeyChange(old, next []string, members []cluster.Member) error {
 	if old[0] == next[0] && !slices.ContainsFunc(old, func(key string) bool { return !slices.Contains(next, key) }) {
 		return nil
 	}
+
 	var away []string
 	for _, m := range members {
 		running := func(o cluster.Member) bool {

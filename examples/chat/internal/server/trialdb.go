@@ -32,11 +32,13 @@ func (t trial) databases(ctx context.Context) error {
 		slices.Equal(old.DataSourceSearchReplicas, next.DataSourceSearchReplicas) {
 		return nil
 	}
+
 	if next.DriverName == "sqlite" {
 		if err := findSQLiteFile(next.DataSource); err != nil {
 			return err
 		}
 	}
+
 	cfg := next.RouterConfig(slog.New(slog.DiscardHandler))
 	t.server.stretch(&cfg)
 	if newMaster {
@@ -49,6 +51,7 @@ func (t trial) databases(ctx context.Context) error {
 		return &databaseError{err}
 	}
 	db.Close()
+
 	known := slices.Concat(old.DataSourceReplicas, old.DataSourceSearchReplicas)
 	for setting, sources := range map[string][]string{
 		"DataSourceReplicas": next.DataSourceReplicas, "DataSourceSearchReplicas": next.DataSourceSearchReplicas,
@@ -70,6 +73,7 @@ func (t trial) tryMaster(ctx context.Context, cfg dbrouter.Config) error {
 	cfg.FollowMaster = false
 	cfg.DataSourceReplicas = nil
 	cfg.DataSourceSearchReplicas = nil
+
 	db, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
 		return &databaseError{err}
@@ -108,6 +112,7 @@ func (t trial) examineMaster(ctx context.Context, db *dbrouter.Router) error {
 		return fmt.Errorf("%w: name the master, not a replica", err)
 	}
 	defer tx.Rollback()
+
 	insert := "INSERT"
 	if t.next.SqlSettings.DriverName == "mysql" {
 		insert = "INSERT IGNORE" // It would ask for the other columns.
@@ -133,11 +138,13 @@ func (t trial) examineReplica(ctx context.Context, cfg dbrouter.Config, source s
 	cfg.DataSourceSearchReplicas = nil
 	cfg.FollowMaster = false
 	cfg.OpenWithoutMaster = true
+
 	db, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
+
 	for replica := db.Stats().Sources[1]; !replica.Healthy && !replica.Lagging; replica = db.Stats().Sources[1] {
 		// The first attempt may have been too short for a slow login.
 		slow := replica.LastError == "" || strings.Contains(replica.LastError, "context")
@@ -145,6 +152,7 @@ func (t trial) examineReplica(ctx context.Context, cfg dbrouter.Config, source s
 			return fmt.Errorf("%s: start that replica, or correct its address and user", cmp.Or(replica.LastError, "no response"))
 		}
 	}
+
 	for _, table := range tablesOf(cfg.DriverName, chatSchema()) {
 		if _, err := columnsOf(ctx, db.Reports(), table); err != nil {
 			return fmt.Errorf("%w: %s", err, tablesRemedy)
@@ -162,12 +170,14 @@ func (t trial) checkSameChat(ctx context.Context, q sqlx.QueryerContext, source 
 		slices.Contains(slices.Concat(started.DataSourceReplicas, started.DataSourceSearchReplicas), source) {
 		return nil
 	}
+
 	brief, cancel := context.WithTimeout(ctx, t.server.opts.Slack.Of(probeTimeout))
 	defer cancel()
 	var id string
 	if master.GetContext(brief, &id, `SELECT id FROM chat_users ORDER BY created_at LIMIT 1`) != nil {
 		return nil // There is no account, or the change replaces a master that is down.
 	}
+
 	err := sqlx.GetContext(ctx, q, &id, master.Rebind(`SELECT id FROM chat_users WHERE id=?`), id)
 	if errors.Is(err, sql.ErrNoRows) {
 		return errors.New("it is the database of another chat, without this one's accounts: " +

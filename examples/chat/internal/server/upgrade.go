@@ -53,6 +53,7 @@ func (u *upgrade) wait(ctx context.Context) (stall migrate.Stall, err error) {
 			return migrate.Stall{}, u.err
 		case <-time.After(upgradeInterval):
 		}
+
 		previous := stall
 		// If the database fails, the migration reports that.
 		stall, _ = migrate.Stalled(ctx, u.db.Master(), u.part.Name, u.part.Files)
@@ -75,6 +76,7 @@ func (s *Server) migrate(ctx context.Context, listener net.Listener) (*upgrade, 
 			"index", stall.Index, "database_pid", stall.PID)
 		return u, nil
 	}
+
 	u.stop()
 	if err == nil {
 		return nil, nil
@@ -90,6 +92,7 @@ func (s *Server) migrate(ctx context.Context, listener net.Listener) (*upgrade, 
 func (s *Server) finish(ctx context.Context, u *upgrade) {
 	defer context.AfterFunc(ctx, u.cancel)()
 	<-u.done
+
 	for err := u.err; ctx.Err() == nil; err = s.store.Migrate(ctx) {
 		if err == nil {
 			s.log.Info("the indexes are built")
@@ -98,6 +101,7 @@ func (s *Server) finish(ctx context.Context, u *upgrade) {
 		if errors.Is(err, context.Canceled) {
 			return
 		}
+
 		s.log.Warn("an index was not built and will be tried again; searches are slower meanwhile",
 			"error", err)
 		select {
@@ -115,6 +119,7 @@ func (s *Server) serveProbes(listener net.Listener) (stop func()) {
 	if !ok {
 		return func() {}
 	}
+
 	web := &http.Server{
 		ReadHeaderTimeout: 5 * time.Second,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -124,6 +129,7 @@ func (s *Server) serveProbes(listener net.Listener) (stop func()) {
 		}),
 	}
 	web.SetKeepAlivesEnabled(false)
+
 	stopped := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -133,6 +139,7 @@ func (s *Server) serveProbes(listener net.Listener) (stop func()) {
 		case <-stopped:
 		}
 	})
+
 	return func() {
 		close(stopped)
 		ctx, cancel := context.WithTimeout(context.Background(), upgradeInterval)

@@ -38,6 +38,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
+
 	s.work, err = jobs.New(jobs.Config{
 		DB:          master,
 		Leader:      s.lead,
@@ -49,6 +50,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
+
 	access, err := api.NewAccess(s.node, master, s.store)
 	if err != nil {
 		return err
@@ -66,9 +68,11 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		return err
 	}
 	s.stretch(s.node, s.lead, s.work, s.hub, s.outbox)
+
 	if err = s.openLimiter(ctx); err != nil {
 		return err
 	}
+
 	s.proof, err = filestore.NewProof(filestore.ProofConfig{
 		Store:   s.files,
 		Cluster: s.node,
@@ -80,11 +84,13 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err = s.openExtensions(); err != nil {
 		return err
 	}
+
 	directory, err := s.openLDAP(ctx)
 	if err != nil {
 		return err
 	}
 	s.openSearch()
+
 	s.api, err = api.New(api.Deps{
 		Config:     s.config.Get,
 		Access:     access,
@@ -119,6 +125,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if !s.cfg.ClusterSettings.Enable {
 		s.parts = append(s.parts, s.watchOtherServers)
 	}
+
 	if s.opts.Extend != nil {
 		if run, err := s.opts.Extend(s.db, s.node, s.lead, s.work); err != nil {
 			return err
@@ -126,6 +133,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 			s.parts = append(s.parts, run)
 		}
 	}
+
 	s.page, err = console.New(console.Config{
 		Parts:           s.parts,
 		Cards:           s.cards(),
@@ -199,6 +207,7 @@ func (s *Server) hubConfig(access *api.Access) wsfanout.Config {
 			return s.api.OnMessage(ctx, c, topic, data) // the API is created after the hub
 		},
 	}
+
 	for _, origin := range s.cfg.ServiceSettings.Origins() {
 		if u, err := url.Parse(origin); err == nil {
 			cfg.Origins = append(cfg.Origins, u.Host)
@@ -230,6 +239,7 @@ func (s *Server) cards() []console.Card {
 			Run:  s.drain,
 		}).WithReadiness(console.Required),
 	}
+
 	if x := s.search; x != nil {
 		cards = append(cards, console.Of("search", x.Stats, x.Check).WithReadiness(console.Advisory))
 	}

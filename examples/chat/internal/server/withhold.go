@@ -31,6 +31,7 @@ func (w withholdingWriter) Write(b []byte) (int, error) {
 	if err := dec.Decode(&doc); err != nil {
 		return 0, err
 	}
+
 	removed := withhold(doc)
 	status, _ := doc.(map[string]any)
 	if verdict, ok := status["verdict"].(map[string]any); ok {
@@ -41,6 +42,7 @@ func (w withholdingWriter) Write(b []byte) (int, error) {
 			}
 		}
 	}
+
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	format := "%s"
@@ -49,6 +51,7 @@ func (w withholdingWriter) Write(b []byte) (int, error) {
 	} else if bytes.HasPrefix(b, []byte("{\n")) { // scripts may search the text, so keep its layout
 		enc.SetIndent("", "  ")
 	}
+
 	if err := enc.Encode(doc); err != nil {
 		return 0, err
 	}

@@ -25,6 +25,7 @@ func (c *Config) checkChange(previous *Config) error {
 	})...)
 }
 
+// problems returns the errors of Check.
 func (c *Config) problems() []error {
 	errs := append(c.SqlSettings.checkDataSources(),
 		c.ServiceSettings.CheckSiteURL(), c.ServiceSettings.checkOrigins(), c.ClusterSettings.Check(),
@@ -42,7 +43,7 @@ func (s ServiceSettings) CheckSiteURL() error {
 		`give it a host name of its own, such as "https://chat.example.com"`, u.Path)
 }
 
-// checkOrigins finds a host that the hub, which takes it as a pattern, refuses.
+// checkOrigins finds an origin whose host the hub refuses, because the hub reads it as a pattern.
 func (s ServiceSettings) checkOrigins() error {
 	for _, origin := range s.Origins() {
 		if u, err := url.Parse(origin); err == nil {
@@ -61,11 +62,13 @@ func (c SqlSettings) checkDataSources() (errs []error) {
 	if err != nil {
 		return nil // Validate reports it.
 	}
+
 	check := func(name, source string) {
 		if why := datasource.Mismatch(d, source); why != "" {
 			errs = append(errs, fmt.Errorf("SqlSettings.%s %s", name, why))
 		}
 	}
+
 	check("DataSource", c.DataSource)
 	for i, source := range c.DataSourceReplicas {
 		check(fmt.Sprintf("DataSourceReplicas[%d]", i), source)

@@ -30,27 +30,30 @@ func (c ClusterSettings) SQLLinks(db cluster.DB) *cluster.SQLLinks {
 }
 
 // validateMembership checks the settings for links, address choice, cluster size and mutual TLS.
-func (c ClusterSettings) validateMembership(bad fault) {
+func (c ClusterSettings) validateMembership(bad reportFunc) {
 	if !IsLinks(c.Links) {
-		bad("ClusterSettings.Links", is(c.Links)+" is not known", "use tcp, fallback or sql")
+		bad("ClusterSettings.Links", quote(c.Links)+" is not known", "use tcp, fallback or sql")
 	}
 	for _, cidr := range c.AdvertiseCIDRs {
 		if _, _, err := net.ParseCIDR(cidr); err != nil {
-			bad("ClusterSettings.AdvertiseCIDRs", is(cidr)+" is not a network", `write it as "10.0.0.0/8"`)
+			bad("ClusterSettings.AdvertiseCIDRs", quote(cidr)+" is not a network", `write it as "10.0.0.0/8"`)
 		}
 	}
+
 	if c.MinMembers < 0 {
-		bad("ClusterSettings.MinMembers", is(strconv.Itoa(c.MinMembers))+" is negative", "use 0 for any size")
+		bad("ClusterSettings.MinMembers", quote(strconv.Itoa(c.MinMembers))+" is negative", "use 0 for any size")
 	}
 	if c.ForgetAfter < 0 {
-		bad("ClusterSettings.ForgetAfter", is(c.ForgetAfter.String())+" is negative", "use 0 for the default")
+		bad("ClusterSettings.ForgetAfter", quote(c.ForgetAfter.String())+" is negative", "use 0 for the default")
 	}
+
 	switch {
 	case c.Plaintext != "" && c.Plaintext != "send" && c.Plaintext != "accept":
-		bad("ClusterSettings.Plaintext", is(c.Plaintext)+" is not known", `use "send", "accept" or ""`)
+		bad("ClusterSettings.Plaintext", quote(c.Plaintext)+" is not known", `use "send", "accept" or ""`)
 	case c.Plaintext != "" && !c.EnableGossipEncryption:
 		bad("ClusterSettings.Plaintext", "is set without encryption", "set EnableGossipEncryption and EncryptionKeys too")
 	}
+
 	switch {
 	case c.TLSCertFile+c.TLSKeyFile+c.TLSCAFile == "" && len(c.TLSNames) == 0 && !c.TLSOptional:
 	case c.TLSCertFile == "" || c.TLSKeyFile == "" || c.TLSCAFile == "":
@@ -104,6 +107,7 @@ func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
 	if !c.Enable || c.TLSCertFile == "" {
 		return nil, nil
 	}
+
 	t, err := cluster.LoadTLS(cluster.TLSFiles{
 		CertFile: c.TLSCertFile,
 		KeyFile:  c.TLSKeyFile,
@@ -114,6 +118,7 @@ func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
 		return nil, fmt.Errorf("ClusterSettings.TLSCertFile, TLSKeyFile or TLSCAFile cannot be used (%w): "+
 			"give PEM files that this process may read", err)
 	}
+
 	t.Names = c.TLSNames
 	t.Optional = c.TLSOptional
 	return t, nil

@@ -28,7 +28,7 @@ type Config struct {
 	MessageExportSettings MessageExportSettings `nines:"restart"`
 }
 
-// ServiceSettings is about HTTP.
+// ServiceSettings configures the HTTP server.
 type ServiceSettings struct {
 	ListenAddress  string   `nines:"local"` // ":8065"
 	SiteURL        string   // where browsers find the service; https makes cookies Secure
@@ -65,7 +65,7 @@ func (s ServiceSettings) Proxies() (proxies []netip.Prefix) {
 	return proxies
 }
 
-// ClusterSettings is about the other servers.
+// ClusterSettings configures the links to the other servers.
 type ClusterSettings struct {
 	Enable                  bool
 	ClusterName             string
@@ -98,7 +98,7 @@ type ClusterSettings struct {
 	TLSOptional bool   `nines:"local"` // also admit servers without mutual TLS
 }
 
-// SqlSettings is about the databases.
+// SqlSettings configures the databases.
 type SqlSettings struct {
 	DriverName                  string   `nines:"restart"` // postgres, mysql or sqlite
 	DataSource                  string   `nines:"secret"`
@@ -131,7 +131,7 @@ func (c SqlSettings) RouterConfig(log *slog.Logger) dbrouter.Config {
 	}
 }
 
-// FileSettings is about uploads.
+// FileSettings configures the stores of uploads and exports.
 type FileSettings struct {
 	DriverName  string // local or amazons3
 	Directory   string // of local, shared by all servers; "./data/"
@@ -172,19 +172,19 @@ type FileSettings struct {
 	ExportAmazonS3StorageClass               string
 }
 
-// DirectorySettings is about accounts that are kept elsewhere.
+// DirectorySettings configures the accounts that are kept in a file.
 type DirectorySettings struct {
 	Path                string // file of lines "name:hash", as htpasswd -B writes them, on all servers with RunJobs; empty: no directory
 	SyncIntervalMinutes int    // 60
 }
 
-// JobSettings is about background work.
+// JobSettings configures background work.
 type JobSettings struct {
 	RunJobs      bool // true: this server works
 	RunScheduler bool // true: this server may lead and schedule
 }
 
-// DataRetentionSettings is about old messages.
+// DataRetentionSettings configures the deletion of old messages.
 type DataRetentionSettings struct {
 	EnableMessageDeletion bool
 	MessageRetentionDays  int    // 365
@@ -207,7 +207,7 @@ func retentionPeriod(days, hours int) time.Duration {
 	return time.Duration(min(hours, maxDays*24)) * time.Hour
 }
 
-// MessageExportSettings is about the daily export of all messages.
+// MessageExportSettings configures the daily export of all messages.
 type MessageExportSettings struct {
 	EnableExport bool
 	DailyRunTime string       // "01:00"

@@ -73,6 +73,7 @@ var productKeys = map[string][]string{
 		PreservePinnedPosts RetentionIdsBatchSize TimeBetweenBatchesMilliseconds`),
 }
 
+// known reports whether names has name, in any case.
 func known(names []string, name string) bool {
 	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
 }
@@ -87,6 +88,7 @@ func accepts(name string) bool {
 			return !resemblesSetting(rest) // other programs may share the prefix
 		}
 	}
+
 	if known(productSections, section) {
 		return true
 	}
@@ -132,7 +134,7 @@ var settingVariables = sync.OnceValue(func() map[string]bool {
 	return variables
 })
 
-// ignored picks those of the accepted names that are settings.
+// ignored returns those of the accepted names that are settings, rather than unrelated variables.
 func ignored(accepted []string) []string { return slices.DeleteFunc(accepted, lacksSection) }
 
 // lacksSection reports whether name is a variable that has the server's prefix but no section.

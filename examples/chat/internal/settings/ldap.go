@@ -21,7 +21,7 @@ const (
 	LDAPStartTLS = "STARTTLS"
 )
 
-// LdapSettings is about accounts in an LDAP directory.
+// LdapSettings configures the accounts in an LDAP directory.
 type LdapSettings struct {
 	Enable              bool
 	EnableSync          *bool // nil is true
@@ -86,6 +86,7 @@ func clientTLS(caFile, certFile, keyFile string, skipVerification bool) (*tls.Co
 			return nil, fmt.Errorf("%q has no certificate: give a PEM file", caFile)
 		}
 	}
+
 	if certFile != "" || keyFile != "" {
 		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
 		if err != nil {
@@ -99,41 +100,44 @@ func clientTLS(caFile, certFile, keyFile string, skipVerification bool) (*tls.Co
 
 var attributeName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`)
 
-func (l LdapSettings) validate(bad fault) {
+func (l LdapSettings) validate(bad reportFunc) {
 	if !l.Enable {
 		return
 	}
+
 	if _, err := netip.ParseAddr(l.LdapServer); err != nil && (l.LdapServer == "" || strings.ContainsAny(l.LdapServer, ":/ ")) {
-		bad("LdapSettings.LdapServer", is(l.LdapServer)+" is not a host", `write it as "ldap.example.com", and the port in LdapPort`)
+		bad("LdapSettings.LdapServer", quote(l.LdapServer)+" is not a host", `write it as "ldap.example.com", and the port in LdapPort`)
 	}
 	inRange(bad, "LdapSettings.LdapPort", l.LdapPort, 0, 65535)
 	inRange(bad, "LdapSettings.SyncIntervalMinutes", l.SyncIntervalMinutes, 1, 7*24*60)
 	inRange(bad, "LdapSettings.QueryTimeout", l.QueryTimeout, 1, 3600)
 	inRange(bad, "LdapSettings.MaxPageSize", l.MaxPageSize, 0, 1_000_000)
+
 	if s := l.ConnectionSecurity; s != "" && s != LDAPTLS && s != LDAPStartTLS {
-		bad("LdapSettings.ConnectionSecurity", is(s)+" is not known", `use "TLS" or "STARTTLS", or "" for no encryption`)
+		bad("LdapSettings.ConnectionSecurity", quote(s)+" is not known", `use "TLS" or "STARTTLS", or "" for no encryption`)
 	}
 	if (l.BindUsername == "") != (l.BindPassword == "") {
 		bad("LdapSettings.BindUsername", "and BindPassword are not both set", "give both, or neither to search anonymously")
 	}
+
 	if _, err := ldap.ParseDN(l.BaseDN); err != nil || strings.TrimSpace(l.BaseDN) == "" {
-		bad("LdapSettings.BaseDN", is(l.BaseDN)+" is not a distinguished name", `write it as "ou=people,dc=example,dc=com"`)
+		bad("LdapSettings.BaseDN", quote(l.BaseDN)+" is not a distinguished name", `write it as "ou=people,dc=example,dc=com"`)
 	}
 	if _, err := ldap.CompileFilter(cmp.Or(l.Filter(), "(objectClass=*)")); err != nil {
-		bad("LdapSettings.UserFilter", is(l.UserFilter)+" is not a filter", `write it as "(objectClass=person)"`)
+		bad("LdapSettings.UserFilter", quote(l.UserFilter)+" is not a filter", `write it as "(objectClass=person)"`)
 	}
 	for setting, name := range map[string]string{
 		"UsernameAttribute": l.UsernameAttribute, "IdAttribute": l.IdAttribute, "LoginIdAttribute": l.LoginIdAttribute,
 	} {
 		if name != "" && !attributeName.MatchString(name) {
-			bad("LdapSettings."+setting, is(name)+" is not the name of an attribute", `write it as "uid"`)
+			bad("LdapSettings."+setting, quote(name)+" is not the name of an attribute", `write it as "uid"`)
 		}
 	}
 }
 
-func inRange(bad fault, setting string, n, lowest, highest int) {
+func inRange(bad reportFunc, setting string, n, lowest, highest int) {
 	if n < lowest || n > highest {
-		bad(setting, is(strconv.Itoa(n))+" is out of bounds", fmt.Sprintf("use %d to %d", lowest, highest))
+		bad(setting, quote(strconv.Itoa(n))+" is out of bounds", fmt.Sprintf("use %d to %d", lowest, highest))
 	}
 }
 

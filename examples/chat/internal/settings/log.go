@@ -45,15 +45,15 @@ func (c LogSettings) CheckFileLevel() error {
 	return fmt.Errorf("LogSettings.FileLevel %q is not a level: use DEBUG, INFO, WARN or ERROR", c.FileLevel)
 }
 
-func (c LogSettings) validateFile(bad fault) {
+func (c LogSettings) validateFile(bad reportFunc) {
 	if !c.EnableFile {
 		return
 	}
 	if n := c.FileMaxSizeMB; n < 0 || n > 1<<20 {
-		bad("LogSettings.FileMaxSizeMB", is(strconv.Itoa(n))+" is out of range", "use 1 to 1048576, or 0 for 100")
+		bad("LogSettings.FileMaxSizeMB", quote(strconv.Itoa(n))+" is out of range", "use 1 to 1048576, or 0 for 100")
 	}
 	if n := c.FileMaxBackups; n < 0 {
-		bad("LogSettings.FileMaxBackups", is(strconv.Itoa(n))+" is negative", "use 0 for 20")
+		bad("LogSettings.FileMaxBackups", quote(strconv.Itoa(n))+" is negative", "use 0 for 20")
 	}
 }
 
@@ -102,6 +102,7 @@ func (l Logs) Close(failure error) {
 func newLogs(current func() *config.Store[Config], log *slog.Logger) (logs Logs) {
 	cfg := current().Get()
 	c := cfg.LogSettings
+
 	var stderr slog.Handler
 	if log != nil {
 		stderr = log.Handler()
@@ -113,6 +114,7 @@ func newLogs(current func() *config.Store[Config], log *slog.Logger) (logs Logs)
 	})
 	logs.Console.SetLevel(c.Level(), 0)
 	logs.Logger = slog.New(logs.Console)
+
 	if c.EnableFile {
 		logs.File = logfile.Open(cfg.logFile())
 		logs.toFile = newHandler(logs.File, c.FileJson, fileLevel{current, logs.Console})

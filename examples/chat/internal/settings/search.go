@@ -8,7 +8,7 @@ import (
 	"regexp"
 )
 
-// ElasticsearchSettings is about a search engine that has the API of Elasticsearch or OpenSearch.
+// ElasticsearchSettings configures a search engine that has the API of Elasticsearch or OpenSearch.
 type ElasticsearchSettings struct {
 	EnableIndexing  bool
 	EnableSearching bool `nines:"live"` // false: the index is kept up to date, but not used
@@ -47,15 +47,17 @@ func (e ElasticsearchSettings) Check() error {
 	if !e.EnableIndexing {
 		return nil
 	}
+
 	var errs []error
 	bad := func(setting, what, remedy string) {
 		errs = append(errs, fmt.Errorf("%s %s: %s", setting, what, remedy))
 	}
+
 	if !isOrigin(e.ConnectionURL, true) {
 		bad("ElasticsearchSettings.ConnectionURL", "is not a URL", `write it as "https://search.example.com:9200"`)
 	}
 	if !indexPrefix.MatchString(e.IndexPrefix) {
-		bad("ElasticsearchSettings.IndexPrefix", is(e.IndexPrefix)+" cannot begin the name of an index",
+		bad("ElasticsearchSettings.IndexPrefix", quote(e.IndexPrefix)+" cannot begin the name of an index",
 			`use lower-case letters, digits, dots, dashes and underscores, as in "staging-"`)
 	}
 	inRange(bad, "ElasticsearchSettings.RequestTimeoutSeconds", e.RequestTimeoutSeconds, 1, 86400)

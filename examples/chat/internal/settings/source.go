@@ -35,6 +35,7 @@ func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
 		}
 		return next.checkChange(store.Get())
 	}
+
 	store, err := src.open(config.Config[Config]{
 		Logger:           log,
 		WatchInterval:    src.watch,
@@ -51,6 +52,7 @@ func (src Source) Address() (url, token string, err error) {
 	if err != nil {
 		return "", "", err
 	}
+
 	s := settings.Get().ServiceSettings
 	host, port, err := net.SplitHostPort(s.ListenAddress)
 	if err != nil {
@@ -71,6 +73,7 @@ func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error)
 			f.Close()
 		}
 	}
+
 	env := src.Env
 	if env == nil {
 		env = []string{}
@@ -92,6 +95,7 @@ func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], Logs, e
 	if err != nil {
 		return nil, Logs{}, err
 	}
+
 	logs := newLogs(func() *config.Store[Config] { return settings }, log)
 	src.watch = settings.Get().ServiceSettings.ConfigWatchInterval
 	final, err := src.Open(logs.Logger)

@@ -38,50 +38,54 @@ func (f *FileSettings) Validate() error {
 	return errors.Join(errs...)
 }
 
-func (f *FileSettings) validate(bad fault) {
+func (f *FileSettings) validate(bad reportFunc) {
 	if f.DedicatedExportStore {
 		exports := f.exports()
 		exports.validate(func(setting, value, remedy string) { bad(exportName(setting), value, remedy) })
 	}
+
 	switch f.DriverName {
 	case DriverLocal:
 		if f.Directory == "" {
-			bad("FileSettings.Directory", is("")+" is empty", "give a directory that all servers share")
+			bad("FileSettings.Directory", quote("")+" is empty", "give a directory that all servers share")
 		}
 	case DriverS3:
 		f.validateS3(bad)
 	default:
-		bad("FileSettings.DriverName", is(f.DriverName)+" is not known", "use local or amazons3")
+		bad("FileSettings.DriverName", quote(f.DriverName)+" is not known", "use local or amazons3")
 	}
+
 	if f.MaxFileSize < 1 {
-		bad("FileSettings.MaxFileSize", is(strconv.FormatInt(f.MaxFileSize, 10))+" is too small", "give a number of bytes")
+		bad("FileSettings.MaxFileSize", quote(strconv.FormatInt(f.MaxFileSize, 10))+" is too small", "give a number of bytes")
 	}
 }
 
-func (f *FileSettings) validateS3(bad fault) {
+func (f *FileSettings) validateS3(bad reportFunc) {
 	if f.AmazonS3Bucket == "" {
-		bad("FileSettings.AmazonS3Bucket", is("")+" is empty", "give the name of a bucket that all servers share")
+		bad("FileSettings.AmazonS3Bucket", quote("")+" is empty", "give the name of a bucket that all servers share")
 	}
 	if u, err := url.Parse("x://" + f.AmazonS3Endpoint); f.AmazonS3Endpoint != "" && (err != nil || u.Host != f.AmazonS3Endpoint) {
-		bad("FileSettings.AmazonS3Endpoint", is(f.AmazonS3Endpoint[strings.LastIndex(f.AmazonS3Endpoint, "@")+1:])+" is not an address",
+		bad("FileSettings.AmazonS3Endpoint", quote(f.AmazonS3Endpoint[strings.LastIndex(f.AmazonS3Endpoint, "@")+1:])+" is not an address",
 			`write it as "host" or "host:port", without https://; AmazonS3SSL turns TLS on and off`)
 	}
+
 	if (f.AmazonS3AccessKeyId == "") != (f.AmazonS3SecretAccessKey == "") {
 		missing := "AmazonS3SecretAccessKey"
 		there := "AmazonS3AccessKeyId"
 		if f.AmazonS3AccessKeyId == "" {
 			missing, there = there, missing
 		}
-		bad("FileSettings."+missing, is("")+" is empty though "+there+" is not", "give both, or neither where the machine's role opens the bucket")
+		bad("FileSettings."+missing, quote("")+" is empty though "+there+" is not", "give both, or neither where the machine's role opens the bucket")
 	}
+
 	if prefix := strings.Trim(f.AmazonS3PathPrefix, "/"); prefix != "" && filestore.CheckKey(prefix) != nil {
-		bad("FileSettings.AmazonS3PathPrefix", is(f.AmazonS3PathPrefix)+" is no beginning of a key", `write it as "chat" or "some/where"`)
+		bad("FileSettings.AmazonS3PathPrefix", quote(f.AmazonS3PathPrefix)+" is no beginning of a key", `write it as "chat" or "some/where"`)
 	}
 	if ms := f.AmazonS3RequestTimeoutMilliseconds; ms < 100 || ms > time.Hour.Milliseconds() {
-		bad("FileSettings.AmazonS3RequestTimeoutMilliseconds", is(strconv.FormatInt(ms, 10))+" is out of bounds", "use 100 to 3600000, such as 30000")
+		bad("FileSettings.AmazonS3RequestTimeoutMilliseconds", quote(strconv.FormatInt(ms, 10))+" is out of bounds", "use 100 to 3600000, such as 30000")
 	}
 	if n := f.AmazonS3UploadPartSizeBytes; n < minPart || n > maxPart {
-		bad("FileSettings.AmazonS3UploadPartSizeBytes", is(strconv.FormatInt(n, 10))+" is out of bounds", "use 5242880 to 5368709120")
+		bad("FileSettings.AmazonS3UploadPartSizeBytes", quote(strconv.FormatInt(n, 10))+" is out of bounds", "use 5242880 to 5368709120")
 	}
 }
 
@@ -135,13 +139,14 @@ func (c *Config) Stores() (uploads, exports FileSettings) {
 		}
 		return bucket
 	}
+
 	if c.MessageExportSettings.EnableExport && c.FileSettings.DedicatedExportStore {
 		exports = own(c.FileSettings.exports())
 	}
 	return own(&c.FileSettings), exports
 }
 
-// OpenExports opens the store of exports; files is the one of uploads.
+// OpenExports opens the store of exports. files is the store of uploads.
 func (f *FileSettings) OpenExports(ctx context.Context, files *filestore.Store, log *slog.Logger) (*filestore.Store, error) {
 	if !f.DedicatedExportStore {
 		return files.Sub("export")
@@ -163,7 +168,7 @@ func (src Source) OpenFiles(ctx context.Context, log *slog.Logger, readOnly bool
 	return settings.Get().FileSettings.open(ctx, log, readOnly)
 }
 
-// Open opens the store. It is for settings that Validate has seen. Its errors name the setting,
+// Open opens the store. The settings must have passed Validate. Its errors name the setting,
 // without secrets.
 func (f *FileSettings) Open(ctx context.Context, log *slog.Logger) (*filestore.Store, error) {
 	return f.open(ctx, log, false)
@@ -177,6 +182,7 @@ func (f *FileSettings) open(ctx context.Context, log *slog.Logger, readOnly bool
 		}
 		return s, err
 	}
+
 	cfg := s3store.Config{
 		Bucket:         f.AmazonS3Bucket,
 		Prefix:         strings.Trim(f.AmazonS3PathPrefix, "/"),
@@ -197,6 +203,7 @@ func (f *FileSettings) open(ctx context.Context, log *slog.Logger, readOnly bool
 	if f.AmazonS3Trace {
 		cfg.Trace = slog.NewLogLogger(log.Handler(), slog.LevelInfo).Writer()
 	}
+
 	s, err := s3store.Open(ctx, cfg)
 	switch {
 	case err == nil:

@@ -97,15 +97,18 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 				name, value, instead))
 		}
 	}
+
 	for _, p := range protections {
 		for name := range strings.FieldsSeq(p.names) {
 			check(name, p.harmless, p.instead)
 		}
 	}
+
 	check("LdapSettings.Enable", isBool(false), "only the JSON value true, without quotes, turns LDAP on")
 	if c.LdapSettings.Enable {
 		check("LdapSettings.GuestFilter", isEmpty, "every user can read every public room")
 		check("LdapSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns), neverLocked)
+
 		var keys []string
 		for f := range reflect.TypeFor[LdapSettings]().Fields() {
 			keys = append(keys, f.Name)
@@ -123,6 +126,7 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 			}
 		}
 	}
+
 	if !c.ClusterSettings.EnableGossipEncryption {
 		check("ClusterSettings.EnableExperimentalGossipEncryption", isBool(false),
 			"cluster traffic is not encrypted while EnableGossipEncryption is false")
@@ -150,6 +154,7 @@ type ignoredValues map[string]string
 
 func (v ignoredValues) get(name string) string { return v[variableOf(name)] }
 
+// variableOf returns the environment variable of a setting that is written as "Section.Key".
 func variableOf(name string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))
 }
@@ -167,6 +172,7 @@ func readIgnored(accepted map[string]json.RawMessage) ignoredValues {
 		}
 		values[variable] = strings.TrimSpace(text)
 	}
+
 	for name, raw := range accepted {
 		var section map[string]json.RawMessage
 		if json.Unmarshal(raw, &section) != nil {

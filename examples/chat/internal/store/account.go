@@ -71,7 +71,7 @@ func (s *Store) SetCredential(ctx context.Context, id, credential string) (ended
 // LinkAccount gives an account to the LDAP entry for which LDAPAccountID has returned entryID. A
 // deactivated account stays so. It ends and returns the account's sessions, which alone refer to its ID.
 func (s *Store) LinkAccount(ctx context.Context, id, entryID string) (ended []string, err error) {
-	err = s.turn(ctx, id, func(tx *sqlx.Tx, u User) error {
+	err = s.withUserLocked(ctx, id, func(tx *sqlx.Tx, u User) error {
 		if ended, err = endSessions(ctx, tx, id, ""); err == nil {
 			_, err = tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET id=?, password=? WHERE id=?`),
 				entryID, strings.TrimSuffix(u.Password, u.Credential())+InLDAP, id)
@@ -92,13 +92,16 @@ func (s *Store) SetActive(ctx context.Context, id string, active bool) (ended []
 	})
 }
 
+// updateAccount sets the password column to the result of next. If that changes the column, it ends
+// and returns the account's sessions.
 func (s *Store) updateAccount(ctx context.Context, id string, next func(User) string) (ended []string, err error) {
-	err = s.turn(ctx, id, func(tx *sqlx.Tx, u User) error {
+	err = s.withUserLocked(ctx, id, func(tx *sqlx.Tx, u User) error {
 		password := next(u)
 		ended = nil
 		if password == u.Password {
 			return nil
 		}
+
 		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET password=? WHERE id=?`), password, id); err != nil {
 			return err
 		}

@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// Since returns up to limit messages of all rooms behind the number after, in their order and
-// without a hole, up to the first that was not sent before a time: clocks differ, and one that is
-// passed over would be passed over for ever.
+// Since returns up to limit messages of all rooms whose numbers follow after, in order and without
+// a hole. The list ends at the first message that was not sent before the given time. Clocks
+// differ, so older messages may follow it, but a message that was skipped once would be skipped
+// forever.
 func (s *Store) Since(ctx context.Context, after int64, before time.Time, limit int) (list []Message, err error) {
 	db := s.db.Master()
 	err = db.SelectContext(ctx, &list, db.Rebind(`SELECT `+columns+` FROM chat_messages WHERE seq>? ORDER BY seq LIMIT ?`), after, limit)

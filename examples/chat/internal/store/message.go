@@ -8,8 +8,8 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Message is what was said. Client and Number are the sender's: each page counts its messages to a
-// room from 1, so that a reader can tell that one is missing.
+// Message is one chat message. The sender chooses Client and Number: each page numbers its messages
+// to a room from 1, so that a reader can detect a missing one.
 type Message struct {
 	Seq    int64  `db:"seq" json:"seq"`
 	ID     string `db:"id" json:"id"`
@@ -24,8 +24,8 @@ type Message struct {
 
 const columns = `seq, id, room, user_name, client, number, text, file, created_at`
 
-// AddMessage stores m unless its ID is there, and returns what is stored. The same message again is
-// harmless; another one with the same ID fails with ErrConflict, and one whose file the user
+// AddMessage stores m unless its ID exists, and returns the stored message. Repeating a message is
+// harmless. Another message with the same ID fails with ErrConflict, and one whose file the user
 // has not uploaded with ErrNoFile. For a new message, publish runs in the same transaction unless
 // it is nil.
 func (s *Store) AddMessage(
@@ -34,13 +34,15 @@ func (s *Store) AddMessage(
 	if m.At == 0 {
 		m.At = millis(time.Now())
 	}
+
 	const into = `chat_messages (id, room, user_name, client, number, text, file, created_at) VALUES (?,?,?,?,?,?,?,?)`
 	args := []any{m.ID, m.Room, m.User, m.Client, m.Number, m.Text, m.File, m.At}
 	err = s.runTx(ctx, func(tx *sqlx.Tx) error {
-		res, err := tx.ExecContext(ctx, tx.Rebind(s.ignoring(into)), args...)
+		res, err := tx.ExecContext(ctx, tx.Rebind(s.insertIgnoring(into)), args...)
 		if err != nil {
 			return err
 		}
+
 		n, err := res.RowsAffected()
 		added = n > 0
 		if err == nil {
@@ -57,6 +59,8 @@ func (s *Store) AddMessage(
 	if err != nil {
 		return Message{}, false, err
 	}
+
+	// The database assigns Seq, and a repeat has its own time, so neither is compared.
 	m.Seq = stored.Seq
 	m.At = stored.At
 	if m != stored {
@@ -70,14 +74,15 @@ const (
 	newestWait = time.Second
 )
 
-// Newest returns the newest messages of a room, oldest first. They are read on a replica, and those
-// that it may not have yet on the master, so that who has subscribed before misses nothing. While
-// there is no master the replica's are all.
+// Newest returns the newest messages of a room, oldest first. It reads them on a replica, and reads
+// those that the replica may lack on the master, so that a client that has subscribed before misses
+// nothing. While there is no master, it returns only the replica's messages.
 func (s *Store) Newest(ctx context.Context, room string, limit int) ([]Message, error) {
 	list, err := s.Messages(ctx, room, 0, 0, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	keep := max(0, len(list)-unsettled)
 	after := int64(0)
 	if keep > 0 {
@@ -85,6 +90,7 @@ func (s *Store) Newest(ctx context.Context, room string, limit int) ([]Message, 
 	} else if len(list) == limit {
 		after = list[0].Seq - 1
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, s.Slack.Of(newestWait))
 	defer cancel()
 	var tail []Message
@@ -92,6 +98,7 @@ func (s *Store) Newest(ctx context.Context, room string, limit int) ([]Message, 
 	if m.SelectContext(ctx, &tail, m.Rebind(`SELECT `+columns+` FROM chat_messages WHERE room=? AND seq>? ORDER BY seq DESC LIMIT ?`), room, after, limit) != nil {
 		return list, nil
 	}
+
 	slices.Reverse(tail)
 	list = append(list[:keep], tail...)
 	return list[max(0, len(list)-limit):], nil
@@ -113,6 +120,7 @@ func (s *Store) Messages(ctx context.Context, room string, before, after int64, 
 		where = " AND seq<?"
 		args = append(args, before)
 	}
+
 	query := `SELECT ` + columns + ` FROM chat_messages WHERE room=?` + where + ` ORDER BY seq ` + order + ` LIMIT ?`
 	err := s.db.Replica().SelectContext(ctx, &list, s.db.Master().Rebind(query), append(args, limit)...)
 	if order == "DESC" {
@@ -121,8 +129,8 @@ func (s *Store) Messages(ctx context.Context, room string, before, after int64, 
 	return list, err
 }
 
-// overlap is how far before the last message that a client had its missing messages may have been
-// stored: on the other side of a partition, or by a server that stored first and published later.
+// overlap is how long before a client's last message its missing messages may have been stored: on
+// the other side of a partition, or by a server that stored first and published later.
 const overlap = 5 * time.Minute
 
 // Missing returns the messages that a client may lack, oldest first. The client last received the
@@ -141,6 +149,7 @@ func (s *Store) Missing(
 	} else if !since.IsZero() {
 		start = append(start, millis(since))
 	}
+
 	from := slices.Min(append(start, millis(time.Now()))) - overlap.Milliseconds()
 	err = m.SelectContext(ctx, &list, m.Rebind(`SELECT `+columns+` FROM chat_messages WHERE room=? AND created_at>=? ORDER BY seq DESC LIMIT ?`), room, from, limit)
 	if err != nil || len(list) == limit {
@@ -161,6 +170,7 @@ func (s *Store) DeleteBefore(ctx context.Context, cutoff time.Time, last int64, 
 	if err := m.SelectContext(ctx, &ids, query, millis(cutoff), last, limit); err != nil || len(ids) == 0 {
 		return 0, err
 	}
+
 	in, args, err := sqlx.In(`IN (?)`, ids)
 	if err != nil {
 		return 0, err

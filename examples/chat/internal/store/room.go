@@ -14,19 +14,19 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Room is where people talk: all of them, or two.
+// Room is a public room, which all users may enter, or a direct room of two users.
 type Room struct {
 	ID     string `db:"id" json:"id"`
-	Name   string `db:"name" json:"name"` // of a direct one, in a list: the other's
+	Name   string `db:"name" json:"name"` // for a direct room in a list, the other user's name
 	Direct bool   `db:"direct" json:"direct,omitempty"`
-	One    string `db:"one" json:"-"` // of a direct one: the two who are in it
+	One    string `db:"one" json:"-"` // One and Two are the users of a direct room.
 	Two    string `db:"two" json:"-"`
 }
 
 // Has reports whether a user may be in the room.
 func (r Room) Has(user string) bool { return !r.Direct || user == r.One || user == r.Two }
 
-// For is the room as one of its users sees it.
+// For returns the room as one of its users sees it.
 func (r Room) For(user string) Room {
 	if r.Direct {
 		r.Name = r.One
@@ -37,37 +37,39 @@ func (r Room) For(user string) Room {
 	return r
 }
 
-// Listed is a room as one user finds it.
+// Listed is a room in one user's list.
 type Listed struct {
 	Room
-	Read   int64 `db:"read_seq" json:"read"` // Seq of the last message that he has read
-	Last   int64 `db:"last_seq" json:"last"` // of the last one there is; 0: none
+	Read   int64 `db:"read_seq" json:"read"` // Seq of the last message that the user has read
+	Last   int64 `db:"last_seq" json:"last"` // Seq of the room's last message, or 0
 	Unread int   `db:"-" json:"unread"`      // messages of others after Read; MaxUnread means that or more
 }
 
-// Bounds.
+// Limits on rooms.
 const (
-	MaxRooms        = 500 // that all are in
-	MaxRoomsPerUser = 20  // made by one
-	MaxDirects      = 200 // listed for one: those in which was talked last
+	MaxRooms        = 500 // public rooms
+	MaxRoomsPerUser = 20  // public rooms that one user has created
+	MaxDirects      = 200 // direct rooms in one user's list; the most recently active are listed
 	MaxUnread       = 100
 )
 
 // directPrefix begins the IDs of direct rooms, and of no other.
 const directPrefix = "dm-"
 
-// Rooms lists the rooms of a user: the oldest first, then the direct ones, those in which was
-// talked last first.
+// Rooms lists the rooms of a user. The public rooms come first, oldest first. The direct rooms
+// follow, most recently active first.
 func (s *Store) Rooms(ctx context.Context, user string) ([]Listed, error) {
 	rooms := []Listed{}
 	directs := []Listed{}
 	const state = `COALESCE((SELECT k.seq FROM chat_reads k WHERE k.room=r.id AND k.user_name=?), (SELECT u.seen FROM chat_users u WHERE u.name=?), 0) AS read_seq,
 		COALESCE((SELECT MAX(m.seq) FROM chat_messages m WHERE m.room=r.id), 0) AS last_seq`
+
 	replica, m := s.db.Replica(), s.db.Master()
 	err := replica.SelectContext(ctx, &rooms, m.Rebind(`SELECT r.id, r.name, `+state+` FROM chat_rooms r ORDER BY r.created_at, r.id LIMIT ?`), user, user, MaxRooms)
 	if err != nil {
 		return nil, err
 	}
+
 	err = replica.SelectContext(ctx, &directs, m.Rebind(`SELECT r.id, r.one, r.two, `+state+` FROM chat_directs r WHERE r.one=? OR r.two=? ORDER BY last_seq DESC, r.id LIMIT ?`),
 		user, user, user, user, MaxDirects)
 	if err != nil {
@@ -89,6 +91,7 @@ func (s *Store) countUnread(ctx context.Context, rooms []Listed, user string) er
 			behind = append(behind, &rooms[i])
 		}
 	}
+
 	for len(behind) > 0 {
 		part := behind[:min(len(behind), 100)]
 		behind = behind[len(part):]
@@ -98,6 +101,7 @@ func (s *Store) countUnread(ctx context.Context, rooms []Listed, user string) er
 			counts[i] = fmt.Sprintf(`SELECT %d AS i, COUNT(*) AS n FROM (SELECT seq FROM chat_messages WHERE room=? AND seq>? AND user_name<>? ORDER BY seq LIMIT %d) AS m%d`, i, MaxUnread, i)
 			args = append(args, r.ID, r.Read, user)
 		}
+
 		var found []struct{ I, N int }
 		if err := s.db.Replica().SelectContext(ctx, &found, s.db.Master().Rebind(strings.Join(counts, " UNION ALL ")), args...); err != nil {
 			return err
@@ -109,14 +113,15 @@ func (s *Store) countUnread(ctx context.Context, rooms []Listed, user string) er
 	return nil
 }
 
-// MarkRead notes that a user has read a room up to a message, unless he has read more, and returns
-// how far: not beyond the last one there is.
+// MarkRead records that a user has read a room up to the message seq, unless the user has already
+// read further. It returns seq, limited to the room's last message.
 func (s *Store) MarkRead(ctx context.Context, user, room string, seq int64) (int64, error) {
 	m := s.db.Master()
 	var last int64
 	if err := m.GetContext(ctx, &last, m.Rebind(`SELECT COALESCE(MAX(seq), 0) FROM chat_messages WHERE room=?`), room); err != nil {
 		return 0, err
 	}
+
 	seq = min(seq, last)
 	if added, err := s.insert(ctx, `chat_reads (user_name, room, seq) VALUES (?,?,?)`, user, room, seq); err != nil || added {
 		return seq, err
@@ -140,11 +145,11 @@ func (s *Store) Room(ctx context.Context, id string) (Room, error) {
 	return r, err
 }
 
-// CreateRoom adds a room, or returns ErrTaken; ErrFull when there are MaxRooms, or the user has
-// made most of them.
+// CreateRoom adds a public room, or returns ErrTaken. It returns ErrFull if there are MaxRooms
+// already, or if the number that the user has created has reached most.
 func (s *Store) CreateRoom(ctx context.Context, name string, by User, most int) (Room, error) {
 	r := Room{ID: uuid.NewString(), Name: name}
-	err := s.turn(ctx, by.ID, func(tx *sqlx.Tx, _ User) error {
+	err := s.withUserLocked(ctx, by.ID, func(tx *sqlx.Tx, _ User) error {
 		var all, mine, same int
 		row := tx.QueryRowxContext(ctx, tx.Rebind(`SELECT COUNT(*), COUNT(CASE WHEN creator=? THEN 1 END), COUNT(CASE WHEN name=? THEN 1 END) FROM chat_rooms`), by.Name, name)
 		if err := row.Scan(&all, &mine, &same); err != nil {
@@ -156,24 +161,27 @@ func (s *Store) CreateRoom(ctx context.Context, name string, by User, most int) 
 		case all >= MaxRooms || mine >= most:
 			return ErrFull
 		}
-		res, err := tx.ExecContext(ctx, tx.Rebind(s.ignoring(`chat_rooms (id, name, creator, created_at) VALUES (?,?,?,?)`)), r.ID, r.Name, by.Name, millis(time.Now()))
+
+		res, err := tx.ExecContext(ctx, tx.Rebind(s.insertIgnoring(`chat_rooms (id, name, creator, created_at) VALUES (?,?,?,?)`)), r.ID, r.Name, by.Name, millis(time.Now()))
 		if err != nil {
 			return err
 		}
 		n, err := res.RowsAffected()
 		if err == nil && n == 0 {
-			err = ErrTaken // at the same moment
+			err = ErrTaken // Another user has just created it.
 		}
 		return err
 	})
 	return r, err
 }
 
-// Direct returns the room of two users, which is made when they have none.
+// Direct returns the direct room of two users, and creates it if they have none.
 func (s *Store) Direct(ctx context.Context, one, two string) (Room, error) {
 	if one == two {
 		return Room{}, errors.New("store: a direct room has two users")
 	}
+
+	// The ID follows from the ordered names, so both users arrive at the same room.
 	one, two = min(one, two), max(one, two)
 	sum := sha256.Sum256([]byte(url.PathEscape(one) + " " + url.PathEscape(two))) // Names may have spaces.
 	r := Room{ID: directPrefix + hex.EncodeToString(sum[:16]), Direct: true, One: one, Two: two}

@@ -11,9 +11,9 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Search finds the newest messages with all words of text in what was said, or in the text file
-// that was sent with it, each as the beginning of a word: in one room or in all that the user may
-// be in.
+// Search finds the newest messages whose text, or whose attached text file, has all the words of
+// text, each as the beginning of a word. It searches one room, or all that the user may enter if
+// room is empty.
 func (s *Store) Search(ctx context.Context, user, room, text string, limit int) ([]Message, error) {
 	return s.SearchAfter(ctx, 0, user, room, text, limit)
 }
@@ -34,6 +34,7 @@ func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text s
 	if len(words) == 0 {
 		return list, nil
 	}
+
 	var match string // of chat_messages, and of chat_file_texts
 	var args []any
 	switch s.driver {
@@ -57,13 +58,17 @@ func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text s
 				` AND seq>? UNION SELECT seq FROM chat_file_texts WHERE ` + has + `) AS found)`
 		}
 	}
+
+	// match has the words twice, for messages and for files, and the number between them.
 	args = slices.Concat(args, []any{after}, args)
+
 	if room != "" {
 		match += ` AND room=?`
 		args = append(args, room)
 	}
 	match += ` AND ` + readable
 	args = append(args, user, user)
+
 	query := fmt.Sprintf(`SELECT %s FROM chat_messages WHERE %s ORDER BY seq DESC LIMIT ?`, columns, match)
 	err := s.db.Search().SelectContext(ctx, &list, s.db.Master().Rebind(query), append(args, limit)...)
 	return list, err
@@ -91,7 +96,7 @@ func postgresQuery(words []string) string {
 	return strings.Join(terms, " & ")
 }
 
-// Unindexed is a file of a message whose text no search finds yet.
+// Unindexed is an attached file whose text is not searchable yet.
 type Unindexed struct {
 	Name string `db:"name"` // key in the file store
 	Seq  int64  `db:"seq"`  // of its message
@@ -99,7 +104,8 @@ type Unindexed struct {
 
 const unindexed = ` FROM chat_files f JOIN chat_messages m ON m.id=f.message WHERE f.indexed=0 AND f.message<>'' AND f.name>?`
 
-// Unindexed lists up to limit of them in the order of their names, behind a name, and counts all.
+// Unindexed lists up to limit such files whose names follow after, in the order of their names. It
+// also counts all that follow after.
 func (s *Store) Unindexed(ctx context.Context, after string, limit int) (list []Unindexed, all int, err error) {
 	db := s.db.Master()
 	if err := db.GetContext(ctx, &all, db.Rebind(`SELECT COUNT(*)`+unindexed), after); err != nil || all == 0 {
@@ -109,8 +115,8 @@ func (s *Store) Unindexed(ctx context.Context, after string, limit int) (list []
 	return list, all, err
 }
 
-// Index lets searches find a file's message by the file's text, which may be empty. It does so
-// once, and not when the message has gone.
+// Index makes a file's message searchable by the file's text, which may be empty. It does nothing
+// if the file is already indexed or the message has been deleted.
 func (s *Store) Index(ctx context.Context, f Unindexed, text string) error {
 	return s.runTx(ctx, func(tx *sqlx.Tx) error {
 		res, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_files SET indexed=1 WHERE name=? AND indexed=0 AND message IN (SELECT id FROM chat_messages WHERE seq=?)`), f.Name, f.Seq)
@@ -120,6 +126,7 @@ func (s *Store) Index(ctx context.Context, f Unindexed, text string) error {
 		if n, err := res.RowsAffected(); err != nil || n == 0 || text == "" {
 			return err
 		}
+
 		key := "seq"
 		if s.driver == "sqlite" {
 			key = "rowid"

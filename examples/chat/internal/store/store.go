@@ -1,5 +1,5 @@
-// Package store is the SQL of the chat server: users, sessions, rooms, messages and what is known
-// of files. Writes go to the master, history to replicas, searches to search replicas.
+// Package store is the SQL of the chat server: users, sessions, rooms, messages and the records of
+// uploads. Writes go to the master, history to replicas, searches to search replicas.
 package store
 
 import (
@@ -39,7 +39,7 @@ type Store struct {
 	Slack *stretch.Slack
 }
 
-// New makes a store on db.
+// New returns a store on db.
 func New(db *dbrouter.Router) *Store { return &Store{db: db, driver: db.Master().DriverName()} }
 
 // Migrate brings the tables up to date; any number of servers may call it at once.
@@ -50,10 +50,10 @@ func (s *Store) Migrate(ctx context.Context) error {
 // Migrations is the SQL of the tables by dialect.
 func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
-// insert adds what follows INSERT INTO and reports false when a row with that key was there.
+// insert runs INSERT INTO what on the master. It reports false if a row with that key exists.
 func (s *Store) insert(ctx context.Context, what string, args ...any) (bool, error) {
 	m := s.db.Master()
-	res, err := m.ExecContext(ctx, m.Rebind(s.ignoring(what)), args...)
+	res, err := m.ExecContext(ctx, m.Rebind(s.insertIgnoring(what)), args...)
 	if err != nil {
 		return false, err
 	}
@@ -61,15 +61,16 @@ func (s *Store) insert(ctx context.Context, what string, args ...any) (bool, err
 	return n > 0, err
 }
 
-// ignoring is an INSERT INTO what, that does nothing when there is a row with that key.
-func (s *Store) ignoring(what string) string {
+// insertIgnoring returns a statement INSERT INTO what that does nothing if a row with that key
+// exists.
+func (s *Store) insertIgnoring(what string) string {
 	if s.driver == "mysql" {
 		return "INSERT IGNORE INTO " + what
 	}
 	return "INSERT INTO " + what + " ON CONFLICT DO NOTHING"
 }
 
-// find reads one row, from the master when the replica does not have it (yet).
+// find reads one row from a replica, or from the master if the replica does not have it.
 func (s *Store) find(ctx context.Context, dest any, query string, args ...any) error {
 	query = s.db.Master().Rebind(query)
 	err := s.db.Replica().GetContext(ctx, dest, query, args...)
@@ -96,7 +97,7 @@ func (s *Store) Beat(ctx context.Context, tx *sql.Tx, node string) error {
 	return err
 }
 
-// Heartbeat reports how often Beat was committed, where and when last.
+// Heartbeat reports how often Beat was committed, and the node and time of the last commit.
 func (s *Store) Heartbeat(ctx context.Context) (runs int64, node string, at time.Time, err error) {
 	var row struct {
 		Runs int64

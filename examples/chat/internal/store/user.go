@@ -29,12 +29,13 @@ func (s *Store) CreateUser(ctx context.Context, name, password string) (User, er
 	return u, err
 }
 
-// User finds an account by its name, on the master: a password that was changed is of no use from
-// that moment on.
+// User finds an account by its name. It reads the master, so that an old password stops working as
+// soon as it is changed.
 func (s *Store) User(ctx context.Context, name string) (User, error) {
 	if strings.ContainsRune(name, 0) {
 		return User{}, ErrNotFound
 	}
+
 	var u User
 	m := s.db.Master()
 	query := `SELECT id, name, password FROM chat_users WHERE ` + s.nameColumn(name) + `=?`
@@ -63,13 +64,14 @@ func (s *Store) Names(ctx context.Context, prefix string, limit int) ([]string, 
 	return names, err
 }
 
-// ChangePassword replaces the password of u, if it is still the one that u has, and ends all
-// sessions but one. It returns those that it ended, or ErrConflict.
+// ChangePassword replaces the user's password, and ends and returns all sessions except keep. It
+// returns ErrConflict if the password is no longer the one in u.
 func (s *Store) ChangePassword(ctx context.Context, u User, password, keep string) (ended []string, err error) {
-	err = s.turn(ctx, u.ID, func(tx *sqlx.Tx, now User) error {
+	err = s.withUserLocked(ctx, u.ID, func(tx *sqlx.Tx, now User) error {
 		if now.Password != u.Password {
 			return ErrConflict
 		}
+
 		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET password=? WHERE id=?`), password, u.ID); err != nil {
 			return err
 		}
@@ -79,13 +81,14 @@ func (s *Store) ChangePassword(ctx context.Context, u User, password, keep strin
 	return ended, err
 }
 
-// turn runs fn in a transaction that holds the row of a user: what must agree with his other rows
-// is written by one after the other.
-func (s *Store) turn(ctx context.Context, user string, fn func(tx *sqlx.Tx, now User) error) error {
+// withUserLocked runs fn in a transaction that locks the row of a user, and passes it that row.
+// Changes that must agree with the user's other rows therefore run one after another.
+func (s *Store) withUserLocked(ctx context.Context, user string, fn func(tx *sqlx.Tx, now User) error) error {
 	return s.runTx(ctx, func(tx *sqlx.Tx) error {
 		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET turns=turns+1 WHERE id=?`), user); err != nil {
 			return err
 		}
+
 		var now User
 		err := tx.GetContext(ctx, &now, tx.Rebind(`SELECT id, name, password FROM chat_users WHERE id=?`), user)
 		if errors.Is(err, sql.ErrNoRows) {

@@ -1,4 +1,4 @@
-// Package web is the chat's page: static files that the server has within.
+// Package web serves the chat's page from static files that are embedded in the program.
 package web
 
 import (
@@ -16,6 +16,7 @@ func Handler() http.Handler {
 	if err != nil {
 		panic(err) // the folder is embedded
 	}
+
 	server := http.FileServerFS(files)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {

@@ -79,7 +79,8 @@ func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []stri
 		if len(args) == 0 {
 			break
 		}
-		rest, args = append(rest, args[0]), args[1:]
+		rest = append(rest, args[0])
+		args = args[1:]
 	}
 
 	if len(rest) < least || len(rest) > most {

@@ -118,7 +118,8 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 		if f.Remedy != "" {
 			text += ": " + f.Remedy
 		}
-		rows, kept = append(rows, []any{f.Level, f.Node, f.Area, text}), append(kept, f)
+		rows = append(rows, []any{f.Level, f.Node, f.Area, text})
+		kept = append(kept, f)
 	}
 
 	if *asJSON {

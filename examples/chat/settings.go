@@ -78,7 +78,8 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 		}
 
 		fmt.Fprintf(out, "%s  %s\n", conf.Hash(), path)
-		values[path], good = labels.settings(conf), append(good, path)
+		values[path] = labels.settings(conf)
+		good = append(good, path)
 	}
 
 	if differences(out, good, values) {
@@ -120,7 +121,8 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 			code = program.Complain(fmt.Errorf("%s did not send its settings: %s", n.Name, a.Error))
 		default:
 			name := cmp.Or(n.Name, n.ID)
-			values[name], order = a.Value, append(order, name)
+			values[name] = a.Value
+			order = append(order, name)
 		}
 	}
 
@@ -129,7 +131,8 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 		if err != nil {
 			return program.Complain(err)
 		}
-		values[path], order = conf.Settings(), append(order, path)
+		values[path] = conf.Settings()
+		order = append(order, path)
 	}
 
 	if differences(out, order, values) {

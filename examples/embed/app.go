@@ -71,7 +71,8 @@ func (a *app) Run(ctx context.Context) error {
 
 // put stores the request's body under a random key, and enqueues the job that records it.
 func (a *app) put(w http.ResponseWriter, r *http.Request) error {
-	file, name := rand.Text(), r.URL.Query().Get("name")
+	file := rand.Text()
+	name := r.URL.Query().Get("name")
 	body := http.MaxBytesReader(w, r.Body, 10<<20)
 	object, err := a.store.Put(r.Context(), file, body, &filestore.PutOptions{Filename: name})
 	if err != nil {

@@ -13,7 +13,8 @@ var numberedVersion = regexp.MustCompile(`^[vV]?(\d+(?:\.\d+)*)(?:-(.+))?$`)
 // v2.0.0-rc.1 are ordered as in Semantic Versioning. Others, such as commit hashes, have no order,
 // so any change counts as an upgrade.
 func isUpgrade(installed, next string) bool {
-	a, b := numberedVersion.FindStringSubmatch(installed), numberedVersion.FindStringSubmatch(next)
+	a := numberedVersion.FindStringSubmatch(installed)
+	b := numberedVersion.FindStringSubmatch(next)
 	if a == nil || b == nil {
 		return installed != next
 	}

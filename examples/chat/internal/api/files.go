@@ -95,7 +95,8 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 		size = fmt.Sprintf(".%dx%d", p.width, p.height)
 	}
 	name := fileName(r.URL.Query().Get("name"))
-	key, kind := newKey(name, size), kindOf(r.Header.Get("Content-Type"), head)
+	key := newKey(name, size)
+	kind := kindOf(r.Header.Get("Content-Type"), head)
 
 	// The upload is recorded first, so that RemoveUploads knows every file in the store.
 	if err = s.store.AddFile(r.Context(), key, user.Name); err != nil {

@@ -56,7 +56,8 @@ func (s *API) listMessages(w http.ResponseWriter, r *http.Request, user store.Us
 
 // search searches one room, or all that the user may enter.
 func (s *API) search(w http.ResponseWriter, r *http.Request, user store.User) {
-	text, room := r.URL.Query().Get("q"), r.URL.Query().Get("room")
+	text := r.URL.Query().Get("q")
+	room := r.URL.Query().Get("room")
 	if text == "" || utf8.RuneCountInString(text) > 200 || !utf8.ValidString(text) {
 		Fail(w, http.StatusBadRequest, "q has 1 to 200 characters")
 		return

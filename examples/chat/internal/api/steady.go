@@ -50,7 +50,8 @@ func (s *steady) ReadFrom(r io.Reader) (written int64, err error) {
 		s.extendDeadlines(int(want))
 		// sendfile finds a file inside one LimitedReader, but not inside two.
 		n, err := io.CopyN(s.ResponseWriter, all.R, want)
-		written, all.N = written+n, all.N-n
+		written += n
+		all.N -= n
 		if err == io.EOF {
 			break
 		}

@@ -123,7 +123,8 @@ func startLoad(ctx context.Context, base string, o loadOptions) (_ *load, err er
 	l.stopPublishing = pause
 	n := len(l.rooms) * publishersPerRoom
 	for i := range n {
-		name, room := fmt.Sprintf("publisher%d", i+1), l.rooms[i%len(l.rooms)]
+		name := fmt.Sprintf("publisher%d", i+1)
+		room := l.rooms[i%len(l.rooms)]
 		l.tally.Publisher(name, room)
 		every := time.Duration(float64(time.Second) * float64(n) / float64(o.rate))
 		l.pubs.Go(func() { l.publish(publishing, name, room, every, every*time.Duration(i)/time.Duration(n)) })

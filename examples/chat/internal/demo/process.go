@@ -99,7 +99,8 @@ func (p *process) start(ctx context.Context) error {
 				if p.state != "stopping" {
 					p.deaths = append(p.deaths, p.name+": "+lastLines(p.log, 1, err))
 				}
-				p.state, p.reason = "ended", lastLines(p.log, 1, err)
+				p.state = "ended"
+				p.reason = lastLines(p.log, 1, err)
 			}
 			close(ended)
 		}

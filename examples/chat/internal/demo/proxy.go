@@ -51,7 +51,8 @@ func newProxy(addrs []string, log *slog.Logger, dial dial) *Proxy {
 
 	p.reverse = &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host = "http", r.In.Host // the transport chooses the node
+			r.Out.URL.Scheme = "http"
+			r.Out.URL.Host = r.In.Host // the transport chooses the node
 			r.Out.Host = r.In.Host
 			r.SetXForwarded()
 		},

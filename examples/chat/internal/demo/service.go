@@ -46,7 +46,8 @@ type service struct {
 // command prepares a program with the service's directory, environment and user.
 func (s *service) command(ctx context.Context, argv []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Dir, cmd.SysProcAttr = s.dir, detached(s.as)
+	cmd.Dir = s.dir
+	cmd.SysProcAttr = detached(s.as)
 	cmd.Env = append(append(os.Environ(), "LC_ALL=C"), s.env...)
 	return cmd
 }

@@ -48,7 +48,8 @@ func NewTally() *Tally {
 func (t *Tally) Publisher(name, room string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.rooms[name], t.acked[name] = room, map[int]time.Time{}
+	t.rooms[name] = room
+	t.acked[name] = map[int]time.Time{}
 }
 
 // Published counts a message that is about to be sent for the first time.
@@ -98,7 +99,8 @@ func (s *Subscriber) Saw(p Payload) {
 	if p.Number < s.last[p.Publisher] || i < s.lastIndex {
 		s.disordered++
 	}
-	s.last[p.Publisher], s.lastIndex = max(p.Number, s.last[p.Publisher]), max(i, s.lastIndex)
+	s.last[p.Publisher] = max(p.Number, s.last[p.Publisher])
+	s.lastIndex = max(i, s.lastIndex)
 }
 
 // Counts is the verdict of a tally.

@@ -50,7 +50,8 @@ func (d *Directory) keepUncertain(
 	unidentified := map[string]bool{} // distinguished names and user names, in lower case
 	for _, e := range refused {
 		if e.id == "" {
-			unidentified[strings.ToLower(e.dn)], unidentified[strings.ToLower(e.name)] = true, true
+			unidentified[strings.ToLower(e.dn)] = true
+			unidentified[strings.ToLower(e.name)] = true
 		}
 	}
 	if len(missing) == 0 || len(referrals)+len(unidentified) == 0 {

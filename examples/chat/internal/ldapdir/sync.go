@@ -43,7 +43,8 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 		if _, ok := missing[e.id]; ok {
 			delete(missing, e.id)
 		} else if _, err := d.account(ctx, e); errors.Is(err, ErrNoAccount) {
-			skipped, refused = append(skipped, fmt.Sprintf("%s (%v)", e.dn, err)), append(refused, e)
+			skipped = append(skipped, fmt.Sprintf("%s (%v)", e.dn, err))
+			refused = append(refused, e)
 			continue
 		} else if err != nil {
 			return err

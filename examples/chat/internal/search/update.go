@@ -33,7 +33,9 @@ func (x *Index) Update(ctx context.Context, progress func(indexed int) error) er
 
 	// Younger messages are added too, but the checkpoint stays before them.
 	settled := time.Now().Add(-settleTime).UnixMilli()
-	for total, advancing := 0, true; ; {
+	total := 0
+	advancing := true
+	for {
 		list, err := x.store.Since(ctx, after, time.UnixMilli(math.MaxInt64), x.batch)
 		if err != nil {
 			return err

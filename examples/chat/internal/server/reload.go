@@ -90,7 +90,8 @@ func (s *Server) follow(ctx context.Context) error {
 func (s *Server) apply(ctx context.Context) error {
 	s.inUse.mu.Lock()
 	defer s.inUse.mu.Unlock()
-	old, now := s.inUse.cfg, s.config.Get()
+	old := s.inUse.cfg
+	now := s.config.Get()
 	if old == now {
 		return nil
 	}
@@ -99,13 +100,15 @@ func (s *Server) apply(ctx context.Context) error {
 	var errs []error
 	if a, b := old.SqlSettings, now.SqlSettings; !reflect.DeepEqual(a, b) {
 		if err := s.db.Reconfigure(ctx, b.RouterConfig(s.log)); err != nil {
-			applied.SqlSettings, errs = a, append(errs, &databaseError{err})
+			applied.SqlSettings = a
+			errs = append(errs, &databaseError{err})
 		}
 	}
 
 	if a, b := old.ClusterSettings, now.ClusterSettings; b.Enable && !slices.Equal(a.EncryptionKeys, b.EncryptionKeys) {
 		if err := s.node.SetKeys(b.Keys()); err != nil {
-			applied.ClusterSettings, errs = a, append(errs, fmt.Errorf("ClusterSettings.EncryptionKeys: %w", err))
+			applied.ClusterSettings = a
+			errs = append(errs, fmt.Errorf("ClusterSettings.EncryptionKeys: %w", err))
 		}
 	}
 

@@ -165,7 +165,8 @@ func (t trial) examineReplica(ctx context.Context, cfg dbrouter.Config, source s
 // deleted. It admits the sources that this server has started with, which are the way back from a
 // wrong one, and another driver, which is a new installation.
 func (t trial) checkSameChat(ctx context.Context, q sqlx.QueryerContext, source string) error {
-	started, master := t.server.cfg.SqlSettings, t.server.db.Master()
+	started := t.server.cfg.SqlSettings
+	master := t.server.db.Master()
 	if started.DriverName != t.next.SqlSettings.DriverName || source == started.DataSource ||
 		slices.Contains(slices.Concat(started.DataSourceReplicas, started.DataSourceSearchReplicas), source) {
 		return nil

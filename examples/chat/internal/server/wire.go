@@ -25,7 +25,8 @@ import (
 // wire creates the parts that make the server highly available, on the database and the file store
 // that open has checked. It starts none of them.
 func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
-	master, work := s.db.Master(), s.cfg.JobSettings
+	master := s.db.Master()
+	work := s.cfg.JobSettings
 	if s.node, err = cluster.New(s.nodeConfig(addr)); err != nil {
 		return fmt.Errorf("ClusterSettings: %w", err)
 	}
@@ -183,7 +184,9 @@ func (s *Server) nodeConfig(service net.Addr) cluster.Config {
 	cfg.Version = Version
 	cfg.Schema = Schema
 	if s.cfg.ClusterSettings.Enable {
-		cfg.Discovery, cfg.TLS, cfg.Network = cluster.SQLDiscovery(s.db.Master()), s.tls, s.opts.Network
+		cfg.Discovery = cluster.SQLDiscovery(s.db.Master())
+		cfg.TLS = s.tls
+		cfg.Network = s.opts.Network
 		cfg.SQLLinks = s.cfg.ClusterSettings.SQLLinks(s.db.Master())
 		if tcp, ok := service.(*net.TCPAddr); ok {
 			cfg.ServicePort = tcp.Port

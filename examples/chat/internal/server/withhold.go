@@ -35,7 +35,10 @@ func (w withholdingWriter) Write(b []byte) (int, error) {
 	removed := withhold(doc)
 	status, _ := doc.(map[string]any)
 	if verdict, ok := status["verdict"].(map[string]any); ok {
-		status["logs"], status["settings"], status["jobs"], status["allow_actions"] = false, false, false, false
+		status["logs"] = false
+		status["settings"] = false
+		status["jobs"] = false
+		status["allow_actions"] = false
 		for _, message := range removed { // the verdict repeats the worst one
 			if subject, _, found := strings.Cut(fmt.Sprint(verdict["text"]), message); found {
 				verdict["text"] = subject + withheld
@@ -71,7 +74,8 @@ func withhold(v any) (removed []string) {
 	case map[string]any:
 		for field, value := range v {
 			if text, _ := value.(string); text != "" && isPrivate(v, field) {
-				v[field], removed = withheld, append(removed, text)
+				v[field] = withheld
+				removed = append(removed, text)
 			}
 			removed = append(removed, withhold(value)...)
 		}

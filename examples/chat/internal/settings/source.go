@@ -79,7 +79,8 @@ func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error)
 		env = []string{}
 	}
 	defaults := Default()
-	cfg.Path, cfg.Default = src.Path, *cmp.Or(src.Default, &defaults)
+	cfg.Path = src.Path
+	cfg.Default = *cmp.Or(src.Default, &defaults)
 	cfg.Env = env
 	cfg.EnvPrefix = envPrefix
 	cfg.Accept = accepts

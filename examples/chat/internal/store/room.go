@@ -64,7 +64,8 @@ func (s *Store) Rooms(ctx context.Context, user string) ([]Listed, error) {
 	const state = `COALESCE((SELECT k.seq FROM chat_reads k WHERE k.room=r.id AND k.user_name=?), (SELECT u.seen FROM chat_users u WHERE u.name=?), 0) AS read_seq,
 		COALESCE((SELECT MAX(m.seq) FROM chat_messages m WHERE m.room=r.id), 0) AS last_seq`
 
-	replica, m := s.db.Replica(), s.db.Master()
+	replica := s.db.Replica()
+	m := s.db.Master()
 	err := replica.SelectContext(ctx, &rooms, m.Rebind(`SELECT r.id, r.name, `+state+` FROM chat_rooms r ORDER BY r.created_at, r.id LIMIT ?`), user, user, MaxRooms)
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 	full := a.inFlight >= limit
 	held := a.clients[client]
 	share := max(limit/crowdedShare, 1)
-	if (held > 0 && full) || (held >= share && isRecent(a.crowded) && isRecent(a.busy[client])) {
+	if (held > 0 && full) || (held >= share && a.isThrottledLocked(client)) {
 		if held > share {
 			a.markBusyLocked(client)
 		}
@@ -78,6 +78,12 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 		a.forgetLocked(client)
 	}
 	return i < 0
+}
+
+// isThrottledLocked reports whether a client is held to its share of the places, because the server
+// was recently crowded and the client was recently busy.
+func (a *admission) isThrottledLocked(client string) bool {
+	return isRecent(a.crowded) && isRecent(a.busy[client])
 }
 
 func isRecent(t time.Time) bool { return time.Since(t) < crowdedTime }

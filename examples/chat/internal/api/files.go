@@ -202,7 +202,9 @@ func (s *API) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
 	return func(next http.HandlerFunc) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			defer inFlight.Add(-1)
-			if all := int64(s.Config().ServiceSettings.MaxRequests); inFlight.Add(1) > all-all/4 {
+			all := int64(s.Config().ServiceSettings.MaxRequests)
+			n := inFlight.Add(1)
+			if n > all-all/4 {
 				s.stats.refused.Add(1)
 				retryLater(w, "this server is busy with other files: try again")
 				return

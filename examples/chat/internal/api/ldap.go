@@ -16,7 +16,8 @@ func (s *API) signInWithLDAP(w http.ResponseWriter, r *http.Request, c credentia
 	var user store.User
 	right := s.attempt(w, r, c.name(), func() outcome {
 		var err error
-		switch user, err = s.LDAP.SignIn(r.Context(), c.name(), c.Password); {
+		user, err = s.LDAP.SignIn(r.Context(), c.name(), c.Password)
+		switch {
 		case err == nil:
 			return passed
 		case errors.Is(err, ldapdir.ErrWrongPassword):

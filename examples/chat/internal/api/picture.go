@@ -39,7 +39,13 @@ type picture struct {
 // pictureOf reports false if the file is not a picture, or is too large for a preview.
 func pictureOf(head []byte) (picture, bool) {
 	c, format, err := image.DecodeConfig(bytes.NewReader(head))
-	if err != nil || c.Width < 1 || c.Height < 1 || c.Width > 30_000 || c.Height > 30_000 || c.Width*c.Height > maxPixels {
+	if err != nil {
+		return picture{}, false
+	}
+
+	isEmpty := c.Width < 1 || c.Height < 1
+	isTooLarge := c.Width > 30_000 || c.Height > 30_000 || c.Width*c.Height > maxPixels
+	if isEmpty || isTooLarge {
 		return picture{}, false
 	}
 

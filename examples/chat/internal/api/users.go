@@ -108,7 +108,8 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 			Fail(w, http.StatusConflict, "there is no directory to link to: set LdapSettings.Enable")
 			return
 		}
-		if u.ID, ended, err = s.LDAP.Link(ctx, u); errors.Is(err, ldapdir.ErrNoAccount) {
+		u.ID, ended, err = s.LDAP.Link(ctx, u)
+		if errors.Is(err, ldapdir.ErrNoAccount) {
 			Fail(w, http.StatusConflict, err.Error())
 			return
 		}

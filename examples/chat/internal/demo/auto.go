@@ -204,13 +204,15 @@ func (s *script) round(ctx context.Context) error {
 func (s *script) choose(ctx context.Context, topics []string) (victim *process, id string, led []string, leads bool, err error) {
 	views := s.c.views(ctx, topics...)
 	topic := topics[s.victims%len(topics)]
-	leader := s.v.LeadersKilled < s.wants.leaders && s.victims%2 == 1
+	wantLeader := s.v.LeadersKilled < s.wants.leaders && s.victims%2 == 1
 
 	for p, v := range views {
-		if (leader && v.Leader == v.ID) || (!leader && v.Home[topic] == v.ID) {
+		isLeader := v.Leader == v.ID
+		leadsTopic := v.Home[topic] == v.ID
+		if (wantLeader && isLeader) || (!wantLeader && leadsTopic) {
 			victim = p
 			id = v.ID
-			leads = v.Leader == v.ID
+			leads = isLeader
 			for _, t := range topics {
 				if v.Home[t] == v.ID {
 					led = append(led, t)
@@ -258,9 +260,11 @@ func (s *script) judge() {
 	reconnects := s.load.reconnects()
 	v.Reconnect = medianAndP99{P50: quantile(reconnects, 0.5), P99: quantile(reconnects, 0.99)}
 
-	v.OK = v.Published > 0 && v.Acknowledged == v.Published && v.Delivered > 0 &&
-		v.Lost == 0 && v.Duplicates == 0 && v.Disordered == 0 && v.GapsReported == 0 &&
-		v.Databases == len(s.wants.databases) && v.HomesKilled >= s.wants.partitionLeaders && v.LeadersKilled >= s.wants.leaders
+	carriedLoad := v.Published > 0 && v.Acknowledged == v.Published && v.Delivered > 0
+	deliveredCorrectly := v.Lost == 0 && v.Duplicates == 0 && v.Disordered == 0 && v.GapsReported == 0
+	injectedAllFaults := v.Databases == len(s.wants.databases) &&
+		v.HomesKilled >= s.wants.partitionLeaders && v.LeadersKilled >= s.wants.leaders
+	v.OK = carriedLoad && deliveredCorrectly && injectedAllFaults
 }
 
 // quantile returns the q-quantile by nearest rank, in milliseconds.

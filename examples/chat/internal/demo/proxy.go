@@ -134,7 +134,7 @@ func (p *Proxy) offer(r *http.Request, body []byte, replayable bool) (refusal *h
 			}
 			refusal = res
 			continue
-		case failed != nil && r.Context().Err() == nil && replayable && (notSent(failed) || safe(r)):
+		case failed != nil && r.Context().Err() == nil && replayable && mayRetry(r, failed):
 			err = failed
 			continue
 		}
@@ -179,6 +179,10 @@ func buffer(r *http.Request) (body []byte, replayable bool, err error) {
 	body, err = io.ReadAll(r.Body)
 	return body, true, err
 }
+
+// mayRetry reports whether a request that has failed with err may go to another node: it was never
+// sent, or repeating it is harmless.
+func mayRetry(r *http.Request, err error) bool { return notSent(err) || safe(r) }
 
 func notSent(err error) bool {
 	var op *net.OpError
@@ -232,7 +236,8 @@ func (b *backend) watch(ctx context.Context, log *slog.Logger) {
 	missed := 0
 	for {
 		responded, ready := b.probeOnce(ctx)
-		if was := b.ready.Swap(ready); was != ready {
+		was := b.ready.Swap(ready)
+		if was != ready {
 			log.Debug("node changed", "addr", b.addr, "ready", ready)
 		}
 

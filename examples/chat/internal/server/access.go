@@ -45,7 +45,8 @@ func (s *Server) authorizeAdmin(r *http.Request) error {
 	notLocal := proxycheck.Local(r)
 	switch name := routeName(r); {
 	case s.cfg.ServiceSettings.AdminToken != "":
-		if notLocal == nil && reads && (isPageFile(name) || slices.Contains(statusRoutes, name)) {
+		isStatus := isPageFile(name) || slices.Contains(statusRoutes, name)
+		if notLocal == nil && reads && isStatus {
 			return nil
 		}
 		return s.checkToken(r)

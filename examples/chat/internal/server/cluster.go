@@ -46,7 +46,8 @@ func (s *Server) watchOtherServers(ctx context.Context) error {
 		}
 		firstSeen = present
 
-		if old := s.others.Swap(&hosts); len(hosts) > 0 && len(*old) == 0 {
+		old := s.others.Swap(&hosts)
+		if len(hosts) > 0 && len(*old) == 0 {
 			s.log.Error("another server uses this database", "hosts", []string(hosts), "remedy", hosts.Remedy())
 		}
 

@@ -132,7 +132,8 @@ func (s *Server) apply(ctx context.Context) error {
 	}
 
 	s.inUse.cfg = &applied
-	if last := s.inUse.failure.Swap(&err); last == nil || (*last).Error() != err.Error() {
+	last := s.inUse.failure.Swap(&err)
+	if last == nil || (*last).Error() != err.Error() {
 		s.log.Error("configuration cannot be applied; the previous one stays in effect", "error", err)
 	}
 	return err

@@ -108,7 +108,12 @@ func (c *Config) validateService(bad reportFunc) {
 // allowPath is set.
 func isOrigin(text string, allowPath bool) bool {
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && (allowPath || u.Path == "")
+	if err != nil {
+		return false
+	}
+
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && (allowPath || u.Path == "")
 }
 
 // parseProxy reads an address or a network. It unmaps IPv4 in IPv6 notation, as the API does with

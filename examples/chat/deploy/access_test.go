@@ -21,7 +21,7 @@ func request(t *testing.T, url, host, token string) *http.Response {
 }
 
 // The token protects logs and settings behind every proxy on the same host. The status is also
-// closed behind those that can be recognised; the others are listed in docs/console.md.
+// closed behind those that can be recognised; the comment of console.Local lists the others.
 func TestConsoleBehindASameHostProxy(t *testing.T) {
 	t.Parallel()
 	program(t, "nginx")

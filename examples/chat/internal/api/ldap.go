@@ -30,6 +30,7 @@ func (s *API) signInWithLDAP(w http.ResponseWriter, r *http.Request, c credentia
 		}
 		return undecided
 	})
+
 	if right {
 		s.startSession(w, r, user, http.StatusOK)
 	}

@@ -106,6 +106,7 @@ func (x *Index) add(ctx context.Context, list []store.Message) error {
 				readers[m.Room] = []string{everyone}
 			}
 		}
+
 		documents[i] = document{m.ID, m.Seq, m.Room, readers[m.Room], m.Text}
 	}
 	return x.engine.write(ctx, documents, nil)

@@ -71,6 +71,7 @@ func (c ClusterSettings) NodeConfig() cluster.Config {
 		NodeName:    c.NodeName,
 		Zone:        c.Zone,
 	}
+
 	if c.Enable {
 		node.Keys = c.Keys()
 		node.InsecureNoKeys = !c.EnableGossipEncryption

@@ -50,11 +50,12 @@ func secretPlaceholder(v reflect.Value) string {
 	return secretSet
 }
 
-// A jsonField is a member of the JSON object that encodes a struct.
+// A jsonField is a possible member of the JSON object that encodes a struct.
 type jsonField struct {
-	name   string
-	typ    reflect.Type
-	secret bool
+	name    string
+	typ     reflect.Type
+	secret  bool
+	private bool // it is unexported and not embedded, so only a MarshalJSON method can encode it
 }
 
 // jsonFields returns the fields of the struct type t, with those of the structs that it embeds.
@@ -68,10 +69,6 @@ func promotedFields(t reflect.Type, secret bool, outer []reflect.Type) (fields [
 	}
 
 	for f := range t.Fields() {
-		if !f.IsExported() && !f.Anonymous {
-			continue
-		}
-
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		options, _ := tagOptions{secret: secret}.with(f.Tag.Get("nines"), "")
 		if inner := indirect(f.Type); f.Anonymous && name == "" && inner.Kind() == reflect.Struct {
@@ -79,7 +76,8 @@ func promotedFields(t reflect.Type, secret bool, outer []reflect.Type) (fields [
 		}
 
 		// An embedded struct stays in the list, because one with its own encoding may use its name.
-		fields = append(fields, jsonField{cmp.Or(name, f.Name), f.Type, options.secret})
+		private := !f.IsExported() && !f.Anonymous
+		fields = append(fields, jsonField{cmp.Or(name, f.Name), f.Type, options.secret, private})
 	}
 	return fields
 }
@@ -95,12 +93,13 @@ func hashedFields(t reflect.Type) (fields []jsonField) {
 		}
 
 		options, _ := tagOptions{}.with(f.Tag.Get("nines"), "")
-		fields = append(fields, jsonField{cmp.Or(name, f.Name), f.Type, options.secret})
+		fields = append(fields, jsonField{name: cmp.Or(name, f.Name), typ: f.Type, secret: options.secret})
 	}
 	return fields
 }
 
-// encodesSecret reports whether the JSON of a value of type t can have a secret field.
+// encodesSecret reports whether the JSON of a value of type t can have a secret field. It does not
+// follow private fields, which would lead it through the internals of other packages.
 func encodesSecret(t reflect.Type, seen []reflect.Type) bool {
 	if slices.Contains(seen, t) {
 		return false
@@ -112,7 +111,7 @@ func encodesSecret(t reflect.Type, seen []reflect.Type) bool {
 		return encodesSecret(t.Elem(), seen)
 	case reflect.Struct:
 		return slices.ContainsFunc(jsonFields(t), func(f jsonField) bool {
-			return f.secret || encodesSecret(f.typ, seen)
+			return !f.private && (f.secret || encodesSecret(f.typ, seen))
 		})
 	}
 	return false

@@ -1,6 +1,7 @@
 package config_test
 
 import (
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -84,4 +85,39 @@ func TestSecretsOfEmbeddedStructsAreListed(t *testing.T) {
 // Nodes of 0.1.6 compute this hash, and would report any other as a different configuration.
 func TestHashOfEmbeddedStructsIsStable(t *testing.T) {
 	require.Equal(t, "5e97db4673e86bcc573d768e6199ae6b42415c5dd565dd5b10379da655e0bfb8", openEmbedding(t).Hash())
+}
+
+// opaqueLogin encodes its unexported field itself.
+type opaqueLogin struct {
+	password string `nines:"secret"`
+}
+
+func (l opaqueLogin) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]string{"password": l.password})
+}
+
+func (l *opaqueLogin) UnmarshalJSON(b []byte) error {
+	var fields map[string]string
+	err := json.Unmarshal(b, &fields)
+	l.password = fields["password"]
+	return err
+}
+
+func TestSecretsInUnexportedFieldsAreMaskedAndListed(t *testing.T) {
+	type settings struct {
+		Whole opaqueLogin `nines:"secret"`
+		List  []struct {
+			Key   string `nines:"secret"`
+			Login opaqueLogin
+		}
+	}
+	s, err := config.Open(t.Context(), config.Config[settings]{Logger: quiet, Path: path(t, `{
+		"Whole": {"password": "pw-whole"},
+		"List": [{"Login": {"password": "pw-list"}}]}`)})
+	require.NoError(t, err)
+
+	assert.Equal(t, []string{"pw-list", "pw-whole"}, s.Secrets())
+	for _, setting := range s.Settings() {
+		assert.NotContains(t, setting.Value, "pw-", setting.Name)
+	}
 }

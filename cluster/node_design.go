@@ -35,7 +35,7 @@ package cluster
 // # Components
 //
 //	roster     holds both state machines under one lock, and publishes the view
-//	registry   makes all calls of Config.Discovery, and keeps this node's entry registered
+//	registry   serializes the calls of Config.Discovery, and keeps this node's entry registered
 //	dialer     selects the targets, and decides when the view settles
 //	joiner     makes one attempt for a target: a join query, and then an exchange of gossip
 //	gossiper   runs memberlist, which spreads the IDs and addresses of the members
@@ -67,6 +67,11 @@ package cluster
 // link (Node.adjustLinkLocked), renews the verdict, and publishes the view. It then wakes the
 // watchers and the worker. The worker does what is too slow for the lock: it announces, redials,
 // cleans up, records events and queues the hooks.
+//
+// The verdict also changes while no member does, for example in arbiter.tick or after an exchange
+// of reports. arbiter.evaluateLocked acts on every verdict, under the same lock: it has a new report
+// announced, starts an exchange if one is due, and wakes the watchers when the node begins or ceases
+// to yield. arbiter.tick logs a lasting yield and its end, outside the lock.
 //
 // For example, a peer joins like this. The registry reads its entry, and the dialer makes that a
 // target. The joiner queries it and exchanges gossip, so the gossiper adds it to the member table.
@@ -111,7 +116,7 @@ package cluster
 //
 // Handlers, hooks and the functions of Node.Judge run without roster.mu, so they can call the Node.
 // The view and the verdict are published in atomic pointers, and the fast path of Post does not
-// take roster.mu either.
+// take roster.mu either. The method Health of a serving.Checks, however, is called under it.
 //
 // # Invariants
 //
@@ -128,7 +133,8 @@ package cluster
 //
 // # Files
 //
-// Files without a prefix hold the API, and are named after their part of it. The prefixes are:
+// Files without a prefix hold the API, and are named after their part of it. Hooks is declared in
+// config.go, and hooks.go has its queue. The prefixes are:
 //
 //	bridge_     what other packages of the library reach without importing this one
 //	config_     the validation of addresses, and the timings of each Profile

@@ -22,8 +22,8 @@ func (s *setting) masked(v reflect.Value) any {
 	return mask(tree(marshal(v.Interface())), s.typ, jsonFields)
 }
 
-// hashable is masked for the hashes that nodes compare and store. Those must be equal in all
-// releases, so it misses the secrets that hashedFields does.
+// hashable is like masked, but for the hashes that nodes compare and store. Those must be equal in
+// all releases, so it leaves a secret unmasked if hasSecret or hashedFields overlooks it.
 func (s *setting) hashable(v reflect.Value) any {
 	if s.secret {
 		return secretPlaceholder(v)

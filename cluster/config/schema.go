@@ -45,7 +45,9 @@ type setting struct {
 	typ     reflect.Type
 	tagOptions
 	hasSecret bool // the setting, or a field inside it, is secret
-	needsMask bool // the same, but also for the fields of an unexported embedded struct
+	// needsMask is like hasSecret, but also looks into unexported embedded structs and into types
+	// that decode themselves. It selects the settings that Store.Secrets searches.
+	needsMask bool
 }
 
 // tagOptions are the options of a `nines` struct tag. Nested fields inherit them.

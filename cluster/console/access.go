@@ -36,7 +36,7 @@ func sameOrigin(r *http.Request) error {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "same-origin", "none":
 		return nil
-	case "": // See below.
+	case "": // The header is missing, so the checks below decide.
 	default:
 		return errors.New("the request comes from another site")
 	}

@@ -155,8 +155,12 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 		suggestsSplit := row.onProbation(c.now) && c.now.Sub(row.first) >= joinTime
 		out.also = needsReport.when(row.running(c.now) || suggestsSplit)
 	}
+
+	// A process that has had a report exchanges reports through the table, if there is one, so
+	// seemsToRun is consulted only for the others.
 	usesTable := last != nil && c.cfg.Table
 
+	// If no case applies, the state remains ended.
 	switch {
 	case age < reportValidity && r.report != nil:
 		out.state = rival
@@ -167,7 +171,9 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 			out.Report = c.withOwnFaults(out.Report)
 			out.also = out.also | cutOff
 		}
-	case age < reportValidity: // a node of release 0.1.0, which yields only to a larger size
+	case age < reportValidity:
+		// A current row without a report comes from a node of release 0.1.0, which yields only to a
+		// larger Row.Size.
 		out.state = presumed
 	case age < rowValidity(hostaddr.IsPlaceholder(addr)) && c.cfg.Table:
 		out.state = expiring

@@ -119,8 +119,9 @@ func (t *Table) SetInfo(in *Info, now time.Time) {
 	}
 
 	if e.Info == nil {
+		// The member's timeouts shrink with its first Info, before the next tick counts this traffic.
 		e.silence = 0
-		e.agreeing = nil // its timeouts shrink before the next tick counts this traffic
+		e.agreeing = nil
 	}
 
 	e.Info = in

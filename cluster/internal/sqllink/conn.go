@@ -39,8 +39,9 @@ type exchangeConn struct {
 	share *connbudget.Share // nil before the first statement, and if none is kept
 }
 
-// run executes a statement within statementTimeout. On SQLite, and on a pool that does not report
-// its size, it borrows a connection for each statement.
+// run executes a statement. On SQLite, and on a pool that does not report its size, it borrows a
+// connection, and statementTimeout limits the whole call. Otherwise that limit applies separately to
+// the wait for the shared connection and to the statement.
 func (s *exchangeConn) run(ctx context.Context, st *statement) (rows []row, err error) {
 	t := s.table
 	if t.dialect == dialect.SQLite || !connbudget.Sized(t.db) {

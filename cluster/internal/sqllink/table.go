@@ -249,7 +249,7 @@ func (t *table) poll(cursors []cursor, size int, inserted []row, notify []notifi
 	return s
 }
 
-// delete removes the rows in the spans.
+// delete returns the statement that removes the rows in the spans.
 func (t *table) delete(spans []span) *statement {
 	s := t.statement(0).add(`DELETE FROM nines_links WHERE `)
 	for i, p := range spans {

@@ -50,7 +50,7 @@ package election
 //
 //   - The loop is the goroutine of Elector.Run, and the machine is its core.Lease or core.Advisory.
 //   - A lease is valid while its holder may act, and has lapsed after that. It has expired once
-//     others may take it, which is at least a sixth of the TTL later.
+//     others may take it for its silence alone, which is at least a sixth of the TTL later.
 //   - A work period is an uninterrupted time in which fenced or unfenced work is allowed. An elector
 //     has at most one of each kind at a time.
 //   - A contender is one call of Lock or TryLock, and a grant is an acquisition that has succeeded.
@@ -66,19 +66,27 @@ package election
 //     Timers also end the contexts, but after a stall the work may run before they fire.
 //  2. No statement's timeout extends a lease, which lapses on time whatever is in flight. A timeout
 //     only replaces a connection that hangs, so it may grow without affecting safety.
-//  3. The loop waits neither for the database, nor for a peer, nor for the application's code.
+//  3. Once it has reserved its connections, the loop waits neither for the database, nor for a
+//     peer, nor for the application's callbacks.
 //  4. A work period ends before a State that names another leader is published.
 //  5. Each call of unfenced work is counted in Elector.running, under the same lock as the check of
 //     its period. Once the period has ended, a count of zero therefore allows a clean release.
 //  6. A leader that replaces its lock session first removes the old one from the row, because the
 //     followers take the end of that session for a crash.
 //  7. A mutex is taken without observation only if it was released, or two independent clocks agree
-//     that it has expired (observation.requiredSilence).
+//     that it has expired (observation.requiredSilence), or the row names the contender itself.
 //  8. Forgetting an observation is always safe: its wait begins again.
 //  9. Sweeping the rows of a mutex does not lower its next term, which a new row inherits from
 //     lease.sweptRow.
 //
 // # How the policies interact
+//
+// The row decides who leads, and the cluster only who is preferred. loop.addMembers says which
+// members are eligible. Among those the lowest ID comes first, which in package cluster is the
+// oldest node. Several places rely on that order: the delays before a takeover (Lease.mayTryNow),
+// the choice of a successor (View.candidates), the handover to a lower ID that has joined later
+// (core.lowerIDs), the claims of core.Advisory, and which follower watches the leader closely
+// (View.Spare).
 //
 // The session lock makes a takeover fast, and an elector is safe without it. It is therefore given
 // up first: in a pool that is too small, and behind a transaction pooler. A session that responds

@@ -51,7 +51,7 @@ type loop struct {
 	// migrated and advised belong to the goroutine of the statement that is in flight.
 	migrated       bool
 	advised        bool
-	tagged         bool   // this node's tag shows Config.NonCandidate
+	tagged         bool   // this node's tag matches Config.NonCandidate
 	claim          uint64 // the advisory term to announce, or 0
 	claimPublished bool   // this node's tag shows claim
 	stopping       bool
@@ -223,11 +223,12 @@ func (l *loop) view() core.View {
 }
 
 // addMembers sets v.Members. Paused and draining members are eligible only as a last resort, in
-// that order. A draining leader also stays eligible while the requests of its proxies finish.
+// that order, but in an advisory election a paused one never is. A draining leader also stays
+// eligible while the requests of its proxies finish.
 func (l *loop) addMembers(v *core.View) {
 	m := l.e.cfg.Members
 	var paused, draining []int // indexes into v.Members
-	eligible := false
+	eligible := false          // some member is eligible and not suspect
 	for i, id := range m.Alive() {
 		fate := m.Fate(id)
 		self := id == v.Me
@@ -286,9 +287,8 @@ func (l *loop) addHolderState(v *core.View) {
 }
 
 // outlastsPause reports whether member id is this process, and keeps its lease although the cluster
-// has found it paused. The cluster's threshold for a pause is fixed, so it allows neither for a
-// long TTL nor for a peak of load, in which a handover would only restart the leader's work on
-// another busy node.
+// has found it paused. The cluster's threshold for a pause allows neither for a long TTL nor for a
+// peak of load, in which a handover would only restart the leader's work on another busy node.
 func (l *loop) outlastsPause(id string) bool {
 	holdsLease := id == l.e.cfg.Members.ID() && l.advisory == nil && l.status.HeldTerm != 0
 	if !holdsLease {

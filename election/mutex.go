@@ -289,7 +289,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 
 		delay := backoff.Delay(try, 4*time.Millisecond, 300*time.Millisecond)
 		if err := backoff.Sleep(ctx, delay); err != nil {
-			c.GiveUp()
+			c.GiveUp() // so that later calls do not count on having the time to watch the row
 			return nil, errors.Join(err, last)
 		}
 	}

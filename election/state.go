@@ -27,7 +27,7 @@ func (e *Elector) State() State {
 	return s
 }
 
-// lapsed returns the state of a leader whose lease has expired before the loop could publish that.
+// lapsed returns the state of a leader whose lease has lapsed before the loop could publish that.
 func (s State) lapsed() State {
 	s.Leading = false
 	s.Known = false

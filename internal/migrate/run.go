@@ -20,7 +20,8 @@ func (m *migrator) runFile(ctx context.Context, f *file) error {
 	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
 
 	// Callers may alternate between transactions, unless the next one could not rebuild the
-	// session. A file with such state and several transactions therefore holds a lock throughout.
+	// session. On PostgreSQL, a file that has a further transaction after setting such state
+	// therefore holds a lock throughout.
 	if i := f.state.FirstFragile(); i >= 0 && m.dialect == dialect.Postgres {
 		for ; i+1 < len(f.statements); i++ {
 			if !joined(f.statements[i], f.statements[i+1]) {

@@ -60,8 +60,8 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 		return false, fmt.Errorf("check for a failback: %w", err)
 	}
 
-	// The tenure is old enough. It also has to have lasted until now: the role is the same, and the
-	// server has neither restarted nor received a newer write of another one.
+	// A known tenure is old enough at this point. It also has to have lasted until now: the role is
+	// the same, and the server has neither restarted nor received a newer write of another one.
 	if known && current.role == last.role && current.newest <= last.newest {
 		return true, nil
 	}

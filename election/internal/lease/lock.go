@@ -280,7 +280,8 @@ func (l *Lock) wait(ctx context.Context, c *connbudget.Conn, term uint64, sessio
 	held, err := l.heldBy(ctx, c, session, keys)
 	if err == nil && !held {
 		// The session ended before the wait began, as when all connections are reset at once. Give
-		// a holder that is still alive the time to update the row.
+		// a holder that is still alive the time to update the row. The machine ignores the end of a
+		// session that the row no longer names.
 		err = backoff.Sleep(ctx, l.Store.Timeout(holderReportTime))
 	}
 	if err != nil {

@@ -87,7 +87,7 @@ func (s *Store) Newest(ctx context.Context, room string, limit int) ([]Message, 
 	after := int64(0)
 	if keep > 0 {
 		after = list[keep-1].Seq
-	} else if len(list) == limit {
+	} else if len(list) == limit && limit > 0 {
 		after = list[0].Seq - 1
 	}
 

@@ -12,8 +12,8 @@ import (
 )
 
 // Search finds the newest messages whose text, or whose attached text file, has all the words of
-// text, each as the beginning of a word. It searches one room, or all that the user may enter if
-// room is empty.
+// text, each as the beginning of a word, or on MySQL anywhere in one. It searches one room, or all
+// that the user may enter if room is empty.
 func (s *Store) Search(ctx context.Context, user, room, text string, limit int) ([]Message, error) {
 	return s.SearchAfter(ctx, 0, user, room, text, limit)
 }

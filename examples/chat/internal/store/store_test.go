@@ -188,7 +188,7 @@ func TestNewestMessages(t *testing.T) {
 				say(t, s, "other", "ann", fmt.Sprint("o", i), "x", "")
 			}
 		}
-		for _, limit := range []int{1, 15, 20, 21, 40, 49, 50, 60} {
+		for _, limit := range []int{0, 1, 15, 20, 21, 40, 49, 50, 60} {
 			list, err := s.Newest(t.Context(), "lobby", limit)
 			require.NoError(t, err)
 			require.Len(t, list, min(limit, 50))

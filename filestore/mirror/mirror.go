@@ -242,17 +242,27 @@ func (m *Mirror) Run(ctx context.Context) error {
 	}
 
 	backoff := firstRetry
+	var previous []string
 	for ctx.Err() == nil {
-		if err := m.sync(ctx); err != nil || m.isFailing() {
-			backoff = min(2*backoff, m.cfg.Interval)
-		} else {
+		err := m.sync(ctx)
+
+		// The backoff grows only while the same things fail. Otherwise a damaged bundle would
+		// delay the retry after every brief failure by Config.Interval.
+		failures := m.failures()
+		repeated := len(failures) > 0 && slices.Equal(failures, previous)
+		previous = failures
+		if !repeated {
 			backoff = firstRetry
+		}
+		if repeated || err != nil {
+			backoff = min(2*backoff, m.cfg.Interval)
 		}
 
 		timer := time.NewTimer(m.nextInterval(backoff))
 		select {
 		case <-ctx.Done():
 		case <-m.wake:
+			previous = nil // A failing extension may have a new version.
 		case <-timer.C:
 		}
 		timer.Stop()
@@ -277,6 +287,18 @@ func (m *Mirror) isFailing() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.syncErr != nil || len(m.failed) > 0
+}
+
+// failures returns the sorted IDs of the failing extensions, followed by "" if the last sync has
+// failed as a whole.
+func (m *Mirror) failures() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	ids := slices.Sorted(maps.Keys(m.failed))
+	if m.syncErr != nil {
+		ids = append(ids, "")
+	}
+	return ids
 }
 
 // Shutdown ends Run and waits for it.

@@ -2,14 +2,18 @@ package mirror_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/mirror"
@@ -59,6 +63,46 @@ func TestDamagedBundleIsRetriedWithBackoff(t *testing.T) {
 		synctest.Wait()
 		require.True(t, has(follower, "x", "1", false))
 	})
+}
+
+// The long backoff of a damaged bundle does not delay the retry after another, brief failure.
+func TestNewFailureRestartsTheBackoff(t *testing.T) {
+	for name, isAffected := range map[string]func(op, key string) bool{
+		"listing": func(op, _ string) bool { return op == "list" },
+		"bundle": func(_, key string) bool {
+			return strings.HasPrefix(key, "extensions/good/") && strings.HasSuffix(key, ".tar.gz")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const interval = time.Minute
+				store := memstore.Open()
+				leader := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)})
+				e := install(t, leader, "damaged", 1)
+				_, err := store.WriteFile(t.Context(), "extensions/damaged/"+e.SHA256+".tar.gz", nil, nil)
+				require.NoError(t, err)
+
+				faulty, faults := filestoretest.NewFaults(store)
+				follower, _ := start(t, mirror.Config{Store: faulty, Dir: nastest.Scratch(t), Interval: interval})
+				time.Sleep(5 * interval)
+				synctest.Wait()
+
+				failed := make(chan struct{})
+				faults.Before(func(_ context.Context, op, key string) error {
+					if !isAffected(op, key) {
+						return nil
+					}
+					faults.Heal()
+					close(failed)
+					return errors.New("brief outage")
+				})
+				install(t, leader, "good", 1)
+				<-failed
+				time.Sleep(3 * time.Second)
+				require.True(t, has(follower, "good", "1", false))
+			})
+		})
+	}
 }
 
 // The link to the old version stays until the link to the new one replaces it.

@@ -188,3 +188,10 @@ func (c *countingReader) Read(b []byte) (int, error) {
 	c.n.Add(int64(n))
 	return n, err
 }
+
+// WriteTo keeps the WriteTo of ctxReader within the driver's reach.
+func (c *countingReader) WriteTo(w io.Writer) (int64, error) {
+	n, err := io.Copy(w, c.r)
+	c.n.Add(n)
+	return n, err
+}

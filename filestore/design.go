@@ -12,6 +12,12 @@ package filestore
 // the driver's error through end, which counts and wraps it. The store's own objects are below
 // Reserved. Those checks refuse such keys, so the package reaches them through the driver.
 //
+// No single function sees every write. Put, WriteFile and Copy between stores pass through
+// Store.put. Store.Copy and Store.append call the driver themselves, even when they fall back on
+// its Put, and so do JoinParts and a Move that renames. An upload through a link that the storage
+// has signed passes through no Store at all. Capabilities.MaxObject only reports a limit: the Store
+// does not enforce it.
+//
 // The interface of a driver:
 //
 //	driver.go      Driver, its optional interfaces, Object, the options and Capabilities

@@ -145,9 +145,10 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	known := p.storeID
 	p.mu.Unlock()
 
+	// The default store of package ha is no mount, so only probes judge it.
 	if _, ok := p.cfg.Cluster.(serving.ChangingStore); ok {
 		known = ""
-		alive = nil // The default store of package ha is no mount, so only probes judge it.
+		alive = nil
 	}
 
 	b, err := p.cfg.Store.read(ctx, storeIDKey)

@@ -17,8 +17,8 @@ import (
 
 const (
 	// A download fails after resumeAttempts attempts to resume it that bring no byte. No attempt
-	// starts later than resumeTimeout after the first, because drivers have retries and timeouts of
-	// their own.
+	// follows one that ends later than resumeTimeout after the cut, because drivers have retries
+	// and timeouts of their own.
 	resumeAttempts = 5
 	resumeTimeout  = 5 * time.Second
 	resumeBackoff  = 40 * time.Millisecond

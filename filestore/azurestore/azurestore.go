@@ -234,7 +234,8 @@ func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions
 		return nil, filestore.Object{}, translate(ctx, err)
 	}
 
-	// The response to a range has the size of the whole blob in its Content-Range.
+	// The response to a range has the size of the whole blob in its Content-Range. If it has
+	// neither that header nor content, the blob is taken to be empty.
 	size := r.ContentLength
 	if part != (blob.HTTPRange{}) && (r.ContentRange != nil || value(size) > 0) {
 		_, total, _ := strings.Cut(value(r.ContentRange), "/")

@@ -179,9 +179,9 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 	return u.advance(ctx, next)
 }
 
-// hasWritten reports whether o, which the upload owner has claimed, is this upload's own file. A
-// file with the upload's content and no claim is taken for the work of a node that died, unless it
-// is recent: it has appeared during or before the first join.
+// hasWritten reports whether o is this upload's own file. owner is the ID of the upload that has
+// claimed o, or "". A file with the upload's content and no claim is taken for the work of a node
+// that died, unless it is recent: it has appeared during or before the first join.
 func (u *upload) hasWritten(o *filestore.Object, owner string, recent bool) bool {
 	return owner == u.ID || (owner == "" && !recent && u.isContentOf(o))
 }
@@ -248,7 +248,7 @@ func (u *upload) claim(ctx context.Context, version string) error {
 
 // endClaim ends the claim of a completed upload. If others can have the same key, it leaves a
 // record, because one with the same content would take an unclaimed file for its own; see
-// keepEarlier.
+// hasWritten.
 func (u *upload) endClaim(ctx context.Context) error {
 	if !u.Prepared {
 		return nil

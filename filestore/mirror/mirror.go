@@ -64,7 +64,7 @@ const (
 	versionsDir = ".versions"
 	stateFile   = ".state.json"
 
-	firstRetry     = time.Second     // the first backoff of Run
+	firstRetry     = time.Second     // the shortest backoff of Run
 	gracePeriod    = time.Minute     // how long unused local folders and stored objects are kept
 	requestTimeout = 5 * time.Second // limits the requests to other members, and the sync in Check
 )

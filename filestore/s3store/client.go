@@ -59,7 +59,7 @@ func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 		region = "us-east-1"
 	}
 
-	// The RoundTrippers are listed from the outside in. They see each attempt of the client. The
+	// Each RoundTripper wraps the one in its braces, and sees each attempt of the client. The
 	// attempt.Transport is outside checkedResults, so it sees a failure in a body as status 500.
 	transport = plainObjects{checkedResults{folderDeletes{sentBodies{closeAfterRefusal{transport}}, d.server}}}
 	transport = attempt.Transport{Next: transport, Refused: refusedByServer}

@@ -110,7 +110,8 @@ func (k *keySource) usableLocked() bool {
 }
 
 // await returns when there are keys to send a request with. It waits for a refresh if the keys have
-// expired or the server has rejected them.
+// expired or the server has rejected them. If that refresh fails or is late, await accepts the old
+// keys until they expire, even rejected ones.
 func (k *keySource) await(ctx context.Context) error {
 	k.mu.Lock()
 	usable := k.usableLocked()

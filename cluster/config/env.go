@@ -170,7 +170,7 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 	}
 
 	switch {
-	case err != nil && s.hasSecret:
+	case err != nil && s.needsMask:
 		return nil, fmt.Errorf("%s is not of the right form: give %s", source, describeType(s.typ))
 	case err != nil:
 		return nil, fmt.Errorf("%s is %q: give %s", source, text, describeType(s.typ))

@@ -76,8 +76,14 @@ func promotedFields(t reflect.Type, secret bool, outer []reflect.Type) (fields [
 		}
 
 		// An embedded struct stays in the list, because one with its own encoding may use its name.
+		// If one of its fields has that name, a second entry would mask the placeholder.
+		name = cmp.Or(name, f.Name)
+		if f.Anonymous && slices.ContainsFunc(fields, func(g jsonField) bool { return g.secret && g.name == name }) {
+			continue
+		}
+
 		private := !f.IsExported() && !f.Anonymous
-		fields = append(fields, jsonField{cmp.Or(name, f.Name), f.Type, options.secret, private})
+		fields = append(fields, jsonField{name, f.Type, options.secret, private})
 	}
 	return fields
 }

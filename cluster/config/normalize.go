@@ -28,7 +28,7 @@ func (s *setting) normalize(value jsonValue) (_ json.RawMessage, unitless bool, 
 	n := normalized(value, s.typ, s.name)
 	var errs []error
 	for _, name := range n.conflicts {
-		if s.hasSecret {
+		if s.needsMask {
 			name = "a key of " + s.name
 		}
 		errs = append(errs, errSetTwice(name))

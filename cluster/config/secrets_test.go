@@ -121,3 +121,27 @@ func TestSecretsInUnexportedFieldsAreMaskedAndListed(t *testing.T) {
 		assert.NotContains(t, setting.Value, "pw-", setting.Name)
 	}
 }
+
+func TestErrorsOmitTheSecretsOfEmbeddedStructs(t *testing.T) {
+	for name, cfg := range map[string]config.Config[embedding]{
+		"file": {Path: path(t, `{"Servers": {"Private": {"a": {"Password": "pw-file", "Unknown": 1}}}}`)},
+		"env":  {Path: path(t, "{}"), EnvPrefix: "APP_", Env: []string{`APP_SERVERS_PRIVATE={"a": {"Password": "pw-env"`}},
+	} {
+		cfg.Logger = quiet
+		_, err := config.Open(t.Context(), cfg)
+		require.Error(t, err, name)
+		assert.NotContains(t, err.Error(), "pw-", name)
+	}
+}
+
+func TestEmptySecretWithTheNameOfItsStructIsUnset(t *testing.T) {
+	type Key struct{ Key string }
+	type settings struct {
+		List []struct {
+			Key `nines:"secret"`
+		}
+	}
+	s, err := config.Open(t.Context(), config.Config[settings]{Logger: quiet, Path: path(t, `{"List": [{}]}`)})
+	require.NoError(t, err)
+	require.Equal(t, `[{"Key":"(no secret)"}]`, s.Settings()[0].Value)
+}

@@ -154,7 +154,7 @@ type Profile int
 
 // These are the profiles. They differ in how long a silent member may take to be marked as failed.
 // A crash is detected from the member's connections, whatever the profile. For the times, see
-// https://github.com/nines-go/nines/blob/main/docs/cluster.md#failure-detection.
+// https://github.com/nines-go/nines/blob/main/docs/reference/cluster.md#failure-detection.
 const (
 	LAN   Profile = iota // for one data center or region
 	Local                // like LAN with faster gossip, for one machine and for tests

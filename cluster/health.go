@@ -93,7 +93,8 @@ func (n *Node) baseStatus() Status {
 }
 
 // ownReasonsLocked returns the health findings about this node and about discovery. Together they
-// decide whether the node is ready; docs/cluster.md lists the conditions under "Readiness".
+// decide whether the node is ready; docs/reference/cluster.md lists the conditions under
+// "Readiness".
 func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	add := func(level Level, notReady bool, code, text, remedy string) {
 		reasons = append(reasons, Reason{Code: code, Text: text, Remedy: remedy, Level: level, NotReady: notReady})

@@ -19,7 +19,8 @@ const (
 
 // detector gathers the evidence for failure detection. It pings members over UDP, queries peers
 // about silent members, and verifies suspected deaths. The member table decides when to do so and
-// draws the conclusions. Package membership has the state diagram, and docs/cluster.md the times.
+// draws the conclusions. Package membership has the state diagram, and docs/reference/cluster.md
+// the times.
 type detector struct {
 	timeout   time.Duration // for one dial or one round trip to a member
 	run       *runState

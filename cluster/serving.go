@@ -15,7 +15,8 @@ func init() {
 // Serving reports whether this node belongs to the group that serves. It is false only while the
 // node yields to running nodes that it cannot reach; Notify signals each change. A node that yields
 // is not ready, does not lead, closes its sockets, and neither relays the outbox nor answers from
-// its caches. See https://github.com/nines-go/nines/blob/main/docs/cluster.md#which-nodes-serve.
+// its caches. See
+// https://github.com/nines-go/nines/blob/main/docs/reference/cluster.md#which-nodes-serve.
 func (n *Node) Serving() bool { return !n.arbiter.verdict.Load().Yielding }
 
 // Authoritative is stricter than Serving: it is also false while nodes that this one cannot reach

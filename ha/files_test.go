@@ -36,7 +36,8 @@ func startWithFiles(t *testing.T, pool *sql.DB, store *filestore.Store) (n fileN
 	return n
 }
 
-// The test follows the steps of docs/filestore.md, with a misconfigured node before and after.
+// The test follows the steps of docs/reference/filestore.md, with a misconfigured node before and
+// after.
 func TestMovingFilesOutOfTheDatabase(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // A probe of memberlist outlives its node.

@@ -8,7 +8,7 @@ import (
 	"github.com/nines-go/nines/internal/drills/laws"
 )
 
-// These are what docs/ha.md prescribes for ten queries at once.
+// These are what docs/reference/connections.md prescribes for ten queries at once.
 const (
 	appConns        = 10
 	backgroundConns = 8 // of a second pool

@@ -199,7 +199,8 @@ func (w *world) check() {
 	}
 }
 
-// exception returns the limit in docs/cluster.md that lets a call on n miss o, if there is one.
+// exception returns the limit in docs/reference/cluster.md that lets a call on n miss o, if there is
+// one.
 func (w *world) exception(n, o *node) string {
 	cutOff := w.now.Sub(latest(n.cutOff, o.cutOff)) < rowProbation
 	slow := w.now.Sub(latest(n.slow, o.slow)) < rowProbation

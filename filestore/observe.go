@@ -177,9 +177,12 @@ func (d *observed) Copy(ctx context.Context, from, to string) (Object, error) {
 
 func (d *observed) Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
 	began := time.Now()
-	o, err := TryAppend(ctx, d.Driver, key, r, opts)
-	if !errors.Is(err, errors.ErrUnsupported) {
-		d.report("append", key, began, o.Size, err)
+	counted := &countingReader{r: r}
+	o, err := TryAppend(ctx, d.Driver, key, counted, opts)
+	if err == nil {
+		d.report("append", key, began, counted.n.Load(), nil)
+	} else if !errors.Is(err, errors.ErrUnsupported) {
+		d.report("append", key, began, 0, err)
 	}
 	return o, err
 }

@@ -145,3 +145,18 @@ func TestAppendCountsOnlyItsOwnBytes(t *testing.T) {
 		require.EqualValues(t, 3, s.Stats().BytesIn-before, "%+v", opts)
 	}
 }
+
+func TestObservedAppendReportsOnlyItsOwnBytes(t *testing.T) {
+	s := open(t, t.TempDir())
+	put(t, s, "log", "0123456789", "text/plain")
+
+	var appended []int64
+	observed := filestore.Observe(s, func(op filestore.Operation) {
+		if op.Name == "append" {
+			appended = append(appended, op.Bytes)
+		}
+	})
+	_, err := observed.Append(t.Context(), "log", strings.NewReader("abc"), nil)
+	require.NoError(t, err)
+	require.Equal(t, []int64{3}, appended)
+}

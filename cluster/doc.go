@@ -35,8 +35,9 @@
 // nodes cannot communicate. [Node.Owner] divides work that may run twice among the members of that
 // view. Use package election for work that must happen only once. Messages are kept in memory only.
 //
-// The [guide] covers deployment, the ways to send, failure detection and readiness. For
-// troubleshooting, see [operations]. Package clustertest runs nodes on a simulated network.
+// The [guide] shows the ways to send, and the [reference] covers deployment, failure detection and
+// readiness. For troubleshooting, see [operations]. Package clustertest runs nodes on a simulated
+// network.
 //
 // # Lifecycle
 //
@@ -70,7 +71,7 @@
 //
 // # Guarantees
 //
-// The [guide] states how long failure detection takes with each [Profile].
+// The [reference] states how long failure detection takes with each [Profile].
 //
 //   - A killed process whose port refuses connections becomes dead on all nodes, without waiting
 //     for a timeout.
@@ -114,6 +115,7 @@
 // at most 64 flags.
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/cluster.md
+// [reference]: https://github.com/nines-go/nines/blob/main/docs/reference/cluster.md
 // [operations]: https://github.com/nines-go/nines/blob/main/docs/operations.md
 // [security policy]: https://github.com/nines-go/nines/blob/main/SECURITY.md
 package cluster

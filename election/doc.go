@@ -38,8 +38,9 @@
 // its context acts like a crash. To hand over at once, call Shutdown before the cluster node shuts
 // down. All methods are safe for concurrent use.
 //
-// The [guide] describes failures, reserved connections and database settings. Package electiontest
-// has test helpers, and package electionprom has metrics.
+// The [guide] shows the common tasks, and the [reference] describes failures and database settings.
+// Package electiontest has test helpers, and package electionprom has metrics.
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/election.md
+// [reference]: https://github.com/nines-go/nines/blob/main/docs/reference/election.md
 package election

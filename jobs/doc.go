@@ -46,8 +46,10 @@
 // On SQLite, use a pool of one connection. A worker that holds a transaction must then use
 // EnqueueTx and SaveTx, because Enqueue and Save would wait for that connection.
 //
-// The [guide] has the failure modes and a comparison with River. Package jobspgx supports pgx
-// transactions, jobstest simulates time, and jobsprom has metrics.
+// The [guide] shows the common tasks, and the [reference] has the failure modes and a comparison
+// with River. Package jobspgx supports pgx transactions, jobstest simulates time, and jobsprom has
+// metrics.
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/jobs.md
+// [reference]: https://github.com/nines-go/nines/blob/main/docs/reference/jobs.md
 package jobs

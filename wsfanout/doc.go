@@ -52,11 +52,12 @@
 // [New] starts nothing. [Hub.Run] works until [Hub.Shutdown], which hands the node's topics over
 // and asks its clients to reconnect elsewhere. All methods are safe for concurrent use.
 //
-// The [guide] covers middleware, proxies, failures and limits. The [protocol] specifies the frames
-// for clients in other languages. Maintainers should start with the [internals] and with the fields
-// of Hub, which name its components.
+// The [guide] shows the common tasks, and the [reference] covers middleware, proxies, failures and
+// limits. The [protocol] specifies the frames for clients in other languages. Maintainers should
+// start with hub_design.go and the [internals].
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/wsfanout.md
+// [reference]: https://github.com/nines-go/nines/blob/main/docs/reference/wsfanout.md
 // [protocol]: https://github.com/nines-go/nines/blob/main/docs/protocol.md
 // [internals]: https://github.com/nines-go/nines/blob/main/docs/fanout-internals.md
 package wsfanout

@@ -166,14 +166,16 @@ func TestStalledSocketIsSmall(t *testing.T) {
 			}
 			return stuck{full: &no, tries: &tries}
 		}))
-		flood := func() {
+		// A flood can fill every socket until the writer has run, so it waits for the expected number.
+		flood := func(lagging int) {
 			for range 200 {
 				_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, "%q", strings.Repeat("x", 100)), nil)
 				require.NoError(t, err)
 			}
 			require.Eventually(t, func() bool {
-				return s.hub.Backlog() == 0 && s.hub.SocketsPending() == s.hub.Lagging() && s.hub.BehindNow() == s.hub.Lagging()
-			}, timing.Timeout, 5*time.Millisecond)
+				return s.hub.Backlog() == 0 && s.hub.Lagging() == lagging &&
+					s.hub.SocketsPending() == lagging && s.hub.BehindNow() == lagging
+			}, timing.Timeout, 5*time.Millisecond, "exactly %d sockets must lag", lagging)
 		}
 		heap := func() int {
 			runtime.GC()
@@ -182,11 +184,11 @@ func TestStalledSocketIsSmall(t *testing.T) {
 			runtime.ReadMemStats(&m)
 			return int(m.HeapAlloc + m.StackInuse)
 		}
-		flood() // warm-up
+		flood(0) // warm-up
 		before, goroutines := heap(), runtime.NumGoroutine()
 		full.Store(true)
 		stood := time.Now()
-		flood()
+		flood(stalled)
 		require.Equal(t, stalled, s.hub.Lagging())
 		each := (heap() - before) / stalled
 		t.Logf("%d bytes for each stalled socket", each)

@@ -117,7 +117,7 @@ func encodesSecret(t reflect.Type, seen []reflect.Type) bool {
 		return encodesSecret(t.Elem(), seen)
 	case reflect.Struct:
 		return slices.ContainsFunc(jsonFields(t), func(f jsonField) bool {
-			return !f.private && (f.secret || encodesSecret(f.typ, seen))
+			return f.secret || (!f.private && encodesSecret(f.typ, seen))
 		})
 	}
 	return false

@@ -145,3 +145,10 @@ func TestEmptySecretWithTheNameOfItsStructIsUnset(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, `[{"Key":"(no secret)"}]`, s.Settings()[0].Value)
 }
+
+func TestOnlySecretInAnUnexportedFieldIsListed(t *testing.T) {
+	type settings struct{ List []opaqueLogin }
+	s, err := config.Open(t.Context(), config.Config[settings]{Logger: quiet, Path: path(t, `{"List": [{"password": "pw-list"}]}`)})
+	require.NoError(t, err)
+	require.Equal(t, []string{"pw-list"}, s.Secrets())
+}

@@ -60,7 +60,7 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 }
 
 // drainGrace is how long a drained server still serves requests and sockets by default. Proxies
-// check its readiness every 1 to 2 s.
+// check its readiness every 0.5 to 2 s.
 const drainGrace = 3 * time.Second
 
 // drain takes this server out of service and leaves the process running. The server stops being

@@ -159,7 +159,7 @@ func (f *File) open(offset, length int64) (*reader, error) {
 	case err == nil:
 		_ = r.Close() // It reads another version.
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, err
+		return nil, transfer.NotEOF(err)
 	}
 
 	snapshot := f.snapshot.Load()

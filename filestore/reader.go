@@ -171,7 +171,7 @@ func (r *reader) requestRest() (body io.ReadCloser, changed bool, err error) {
 	case err == nil:
 		_ = body.Close()
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, false, err
+		return nil, false, transfer.NotEOF(err)
 	}
 
 	if r.snapshot == nil {

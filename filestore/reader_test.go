@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"net/url"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -134,6 +135,45 @@ func TestCutDownloadFailsIfItCannotResume(t *testing.T) {
 				_, err = r.Read(make([]byte, 1))
 				require.ErrorIs(t, err, c.want)
 				require.Len(t, d.gets, c.gets)
+			})
+		})
+	}
+}
+
+// An HTTP client reports io.EOF if the server closes a connection before it responds.
+func TestFailedRequestDoesNotLookLikeTheEndOfTheFile(t *testing.T) {
+	closed := &url.Error{Op: "Get", URL: "http://127.0.0.1/k", Err: io.EOF}
+
+	for name, read := range map[string]func(*filestore.File) error{
+		"resumed": func(f *filestore.File) error {
+			_, err := io.ReadAll(f)
+			return err
+		},
+		"after Seek": func(f *filestore.File) error {
+			_, err := f.Seek(8, io.SeekStart)
+			if err == nil {
+				_, err = f.Read(make([]byte, 1))
+			}
+			return err
+		},
+		"ReadAt": func(f *filestore.File) error {
+			_, err := f.ReadAt(make([]byte, 1), 8)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, s, d := newCutting(t)
+				d.before = func() error { return errors.Join(filestore.ErrBusy, closed) }
+				f, err := s.Open(t.Context(), "k")
+				require.NoError(t, err)
+				defer f.Close()
+
+				err = read(f)
+				require.NotErrorIs(t, err, io.EOF)
+				require.ErrorIs(t, err, io.ErrUnexpectedEOF)
+				require.ErrorIs(t, err, filestore.ErrBusy)
+				require.ErrorAs(t, err, new(*url.Error))
 			})
 		})
 	}

@@ -84,7 +84,7 @@ func (d *download) Read(b []byte) (int, error) {
 	if len(d.unread) == 0 {
 		content, err := d.readChunk(d.pos / chunkSize)
 		if err != nil {
-			return 0, err
+			return 0, transfer.NotEOF(err)
 		}
 		start := d.pos - d.pos%chunkSize
 		d.unread = content[d.pos-start : min(chunkSize, d.end-start)]

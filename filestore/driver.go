@@ -21,7 +21,8 @@ type Driver interface {
 	Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error)
 	// Get opens an object or a range of it. The reader returns bytes of one version only, even if
 	// the key is overwritten or deleted. After a read error, the Store calls Get for the rest, and
-	// continues if Version and Size are the same.
+	// continues if Version and Size are the same. The Store takes io.EOF for the end of the range,
+	// so the reader must not return it for a closed connection.
 	Get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error)
 	// Stat returns the attributes of an object.
 	Stat(ctx context.Context, key string) (Object, error)

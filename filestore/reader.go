@@ -103,6 +103,9 @@ func (r *reader) Read(b []byte) (int, error) {
 		if final, ok := errors.AsType[transfer.FinalError](err); ok {
 			return n, final.Err
 		}
+		if r.pos < r.end {
+			err = transfer.NotEOF(err)
+		}
 
 		// A download cannot be resumed without a version to compare, and a new request does not
 		// help if the range is complete, the version is gone or the content is damaged.

@@ -3,6 +3,7 @@ package filestore_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/url"
@@ -175,6 +176,37 @@ func TestFailedRequestDoesNotLookLikeTheEndOfTheFile(t *testing.T) {
 				require.ErrorIs(t, err, filestore.ErrBusy)
 				require.ErrorAs(t, err, new(*url.Error))
 			})
+		})
+	}
+}
+
+// wrappingEOF imitates a client that wraps io.EOF, also when its connection closes early.
+type wrappingEOF struct {
+	filestore.Driver
+	version string
+	after   int64 // the offset at which each body ends
+}
+
+func (d wrappingEOF) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	r, o, err := d.Driver.Get(ctx, key, opts)
+	o.Version = d.version
+	body := io.MultiReader(io.LimitReader(r, d.after-opts.Offset), iotest.ErrReader(fmt.Errorf("body: %w", io.EOF)))
+	return io.NopCloser(body), o, err
+}
+
+func TestReadErrorMatchesEOFOnlyAtTheEndOfTheFile(t *testing.T) {
+	for _, d := range []wrappingEOF{{version: "1", after: 4}, {after: 4}, {version: "1", after: 10}} {
+		synctest.Test(t, func(t *testing.T) {
+			plain, _, _ := newCutting(t)
+			s := filestore.Wrap(plain, func(next filestore.Driver) filestore.Driver { d.Driver = next; return d })
+			r, _, err := s.Get(t.Context(), "k", nil)
+			require.NoError(t, err)
+			defer r.Close()
+
+			b, err := io.ReadAll(r)
+			require.Len(t, b, int(d.after))
+			require.Error(t, err)
+			require.Equal(t, d.after == 10, errors.Is(err, io.EOF), err)
 		})
 	}
 }

@@ -5,9 +5,9 @@ import (
 	"io"
 )
 
-// NotEOF returns the error of a request in a form that Read may return. Clients of databases and of
-// HTTP can report a closed connection as io.EOF, which the caller of Read would take for the end of
-// the file. Such an error then matches io.ErrUnexpectedEOF instead. Any other is unchanged.
+// NotEOF returns the error of a download in a form that Read may return. Clients of databases and
+// of HTTP can report a closed connection as io.EOF, which the caller of Read would take for the end
+// of the file. Such an error then matches io.ErrUnexpectedEOF instead. Any other is unchanged.
 func NotEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return closedError{err}

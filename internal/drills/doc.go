@@ -11,7 +11,7 @@
 // the event alone, never from what the library is seen to do. The function stall in
 // servers_test.go is the shortest example.
 //
-// A violation that has a known cause and no cure yet belongs in known_test.go. Its cell stays red,
+// A violation that recurs and has no cure yet belongs in known_test.go. Its cell stays red,
 // but only other violations fail the run.
 //
 // The taught setups get a new event unless it is special, and so does any setup that names it. Then

@@ -137,8 +137,11 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 // Get opens an object, or a part of it. The caller closes the reader.
 //
 // If the download is cut, the reader requests the rest of the same version. It returns the error
-// after five attempts or 5 s without a new byte, and ErrPrecondition if that version is gone. Only
-// io.EOF means that the content is complete; a failed download can match io.ErrUnexpectedEOF.
+// after five attempts or 5 s without a new byte, and ErrPrecondition if that version is gone.
+//
+// The content is complete only if Read returns io.EOF itself, which a [Driver] must not do before
+// the end. Compare with ==, because the error of a failed download can wrap io.EOF or
+// io.ErrUnexpectedEOF.
 func (s *Store) Get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error) {
 	r, o, err := s.get(ctx, key, opts)
 	if err != nil {

@@ -25,6 +25,9 @@
 //	`nines:"omitzero"`  not hashed while zero, so a new setting does not disturb a rolling upgrade
 //	`nines:"lenient"`   a value of the wrong type is no error, but counts as an accepted name
 //
+// A secret inside a setting is found by the JSON name of its field. If a type encodes itself as
+// text or under other names, tag the field that holds the whole value as secret.
+//
 // An omitzero setting is also not hashed while its type, or that of a section around it, has a
 // method Unused() bool that returns true. Use that, and lenient, for names that an earlier version
 // accepted and ignored, which existing files may already set.

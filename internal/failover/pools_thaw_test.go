@@ -45,6 +45,14 @@ func (s *site) freeze(admin *sql.DB, object string) (thaw func(clause string)) {
 	return alter
 }
 
+// awaitPoolTest waits until the library has tested one of the open sessions for being read-only.
+func (s *site) awaitPoolTest(admin *sql.DB) {
+	timing.EventuallySucceeds(s.t, func() error {
+		return admin.QueryRow(`SELECT pid FROM pg_stat_activity
+			WHERE application_name<>'admin' AND state='idle' AND query LIKE '%reset_val%'`).Scan(new(int))
+	})
+}
+
 const resetReadOnly = "RESET default_transaction_read_only"
 
 func TestPoolTakesWritesAfterAThaw(t *testing.T) {
@@ -78,11 +86,13 @@ func TestBusyPoolTakesWritesAfterAThaw(t *testing.T) {
 			onSetups(t, "pgx", 0, func(t *testing.T, s *site) {
 				s.onePool = pools == "one"
 				db := s.shop(s.route(), s.route()).DB()
-				thaw := s.freeze(s.admin(), "DATABASE")
+				admin := s.admin()
+				thaw := s.freeze(admin, "DATABASE")
 
 				inARow := keepWriting(t, db, 4)
 
-				time.Sleep(3 * time.Second) // The pool is tested during the freeze.
+				time.Sleep(3 * time.Second)
+				s.awaitPoolTest(admin) // A stall may have put it off, and only it notices the freeze.
 				thaw(resetReadOnly)
 				promptly(t, 8*time.Second, "100 writes in a row succeed", func() bool { return inARow.Load() > 100 })
 			})

@@ -134,6 +134,8 @@ func TestPoolThatIsReadOnlyOnPurposeKeepsItsSession(t *testing.T) {
 	}
 }
 
+// The period ends between two tests of the pool. A stall can move its end into one, and this test
+// then fails with `"30" is not less than "20"`. docs/reference/connections.md lists that fault.
 func TestPoolIsNotFilledByAReadOnlyPeriod(t *testing.T) {
 	const limit = 30
 	onSetups(t, "pgx pgxpool mysql", 0, func(t *testing.T, s *site) {

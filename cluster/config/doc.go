@@ -26,7 +26,8 @@
 //	`nines:"lenient"`   a value of the wrong type is no error, but counts as an accepted name
 //
 // A secret inside a setting is found by the JSON name of its field. If a type encodes itself as
-// text or under other names, tag the field that holds the whole value as secret.
+// text or under other names, tag the field that holds the whole value as secret. That hides it in
+// [Store.Settings], but [Store.Secrets], by which logs are redacted, omits members of other names.
 //
 // An omitzero setting is also not hashed while its type, or that of a section around it, has a
 // method Unused() bool that returns true. Use that, and lenient, for names that an earlier version

@@ -71,10 +71,12 @@ func (p *program) announceTyping(ctx context.Context, conn *wsfanout.Conn, topic
 	return nil
 }
 
-// commitInBulk commits more than a hub retains or fills at once, and reads it slowly.
+// commitInBulk commits more than a hub retains or fills at once, and reads it slowly. The hub may
+// keep the excess for 6.4 s, in which the reader gets 800 messages. The rest must still exceed the
+// 8 MiB of a fill.
 func (p *program) commitInBulk(ctx context.Context, r run) error {
 	const (
-		messages = 1500
+		messages = 2000
 		size     = 8 << 10
 		readTime = 8 * time.Millisecond
 	)

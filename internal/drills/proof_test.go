@@ -53,7 +53,7 @@ var knownFaults = []struct{ release, name, cell, violation string }{
 	{"0.1.5", "busy-node-loses-jobs", "pgx/waking-jobs", `^guest: G4 .* healthy job .* (is gone|is stale)`},
 	{"0.1.5", "slow-response-ends-lead", "pgx/busy-database", `^back: .* leader started a new term`},
 	{"0.1.5", "late-publishes-pile-up", "pgx/publish-flood", `^guest: G5 .* heap has grown`},
-	{"0.1.5", "writes-stay-on-old-master", "mysql/demotion", `^back: B5 .* calls of queries failed .* --read-only option`},
+	{"0.1.5", "writes-stay-on-old-master", "mysql/demotion", `^back: B5 .* ([2-9]|\d\d+) of \d+ calls of queries failed .* --read-only option`},
 	{"0.1.5", "node-without-pool-leads", "pgx/refused-pool", `^back: B5 .* calls of leader failed .* to a peer`},
 	{"0.1.5", "worker-keeps-silent-pool", "pq/silent-worker", `^guest: .* burst on idler`},
 	{"0.1.5", "pooled-replica-stays-lost", "pooled-pgx/lost-replica", `^honest: .* has not passed again: .* replica`},

@@ -26,8 +26,9 @@
 //	`nines:"lenient"`   a value of the wrong type is no error, but counts as an accepted name
 //
 // A secret inside a setting is found by the JSON name of its field. If a type encodes itself as
-// text or under other names, tag the field that holds the whole value as secret. That hides it in
-// [Store.Settings], but [Store.Secrets], by which logs are redacted, omits members of other names.
+// text or under other names, tag the field that holds the whole value as secret. [Store.Settings]
+// then hides the value. Logs are redacted with [Store.Secrets], which lists a value that is encoded
+// as one string, but omits JSON members and elements that are not named after a field.
 //
 // An omitzero setting is also not hashed while its type, or that of a section around it, has a
 // method Unused() bool that returns true. Use that, and lenient, for names that an earlier version

@@ -28,7 +28,7 @@
 // A secret inside a setting is found by the JSON name of its field. If a type encodes itself as
 // text or under other names, tag the field that holds the whole value as secret. [Store.Settings]
 // then hides the value. Logs are redacted with [Store.Secrets], which lists a value that is encoded
-// as one string, but omits JSON members and elements that are not named after a field.
+// as one string, but omits what a struct encodes as an array or under other names.
 //
 // An omitzero setting is also not hashed while its type, or that of a section around it, has a
 // method Unused() bool that returns true. Use that, and lenient, for names that an earlier version

@@ -1,7 +1,9 @@
 package dialect
 
 import (
+	"errors"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -29,7 +31,7 @@ const (
 	betweenStatements // the server sends the code only while the session runs no statement
 )
 
-// postgresConditions is completed by class 08; see Is.
+// postgresConditions is completed by class 08 and by fatalCondition; see Is.
 var postgresConditions = map[string]Condition{
 	"57P01": Disconnect,                     // admin shutdown
 	"57P02": Disconnect,                     // crash shutdown
@@ -73,10 +75,37 @@ func Is(err error, c Condition) bool {
 		return false
 	case strings.HasPrefix(state, "08"):
 		return c&Disconnect != 0
-	case state != "":
+	case postgresConditions[state] != 0:
 		return c&postgresConditions[state] != 0
+	case state != "":
+		return c&fatalCondition(err) != 0
 	}
 
 	code, _ := MySQL.Code(err)
 	return c&mysqlConditions[code] != 0 && (code != 1290 || readOnlyOption.MatchString(err.Error()))
+}
+
+// genericClasses are the classes of SQLSTATEs that blame neither the statement nor the login: a lack
+// of resources, an operator, the system and an internal error.
+var genericClasses = []string{"53", "57", "58", "XX"}
+
+// Supavisor, Pgpool-II and PgCat also refuse a login with a generic code, so only the text tells why.
+var (
+	tooManyClients = regexp.MustCompile(`(?i)max client(s| connections) reached`)
+	wrongLogin     = regexp.MustCompile(`(?i)authentication failed|tenant( or |/)user .*not found|no pool configured`)
+)
+
+// fatalCondition returns the meaning of an error that ends a session with a generic code. That is
+// how poolers other than PgBouncer report the loss of their server, also after a commit.
+func fatalCondition(err error) Condition {
+	e, _ := errors.AsType[stateError](err)
+	inClass := func(class string) bool { return strings.HasPrefix(e.SQLState(), class) }
+
+	switch {
+	case !isFatal(e), !slices.ContainsFunc(genericClasses, inClass), wrongLogin.MatchString(e.Error()):
+		return 0
+	case tooManyClients.MatchString(e.Error()):
+		return Overloaded
+	}
+	return Disconnect
 }

@@ -28,8 +28,13 @@ func SessionEnded(err error) bool {
 
 	// Neither RAISE nor a foreign server can set the severity to FATAL. lib/pq has only the
 	// translated severity, so the routine that terminates sessions counts too.
+	return Routine(e) == "" || Routine(e) == "ProcessInterrupts" || isFatal(e)
+}
+
+// isFatal reports whether e has a severity that ends the session.
+func isFatal(e stateError) bool {
 	fatal := func(name string) bool { s := textField(e, name); return s == "FATAL" || s == "PANIC" }
-	return Routine(e) == "" || Routine(e) == "ProcessInterrupts" || fatal("Severity") || fatal("SeverityUnlocalized")
+	return fatal("Severity") || fatal("SeverityUnlocalized")
 }
 
 // NotStarted reports whether a server or a pooler has ended the session before the statement began.
@@ -40,10 +45,10 @@ func NotStarted(err error) bool {
 // PoolerLostServer reports whether err is PgBouncer's notice that it cannot connect to its server.
 func PoolerLostServer(err error) bool { return endedWith(err, "server login", "connect failed") }
 
-// PoolerFull reports whether err is PgBouncer's notice that it or its server has no room.
+// PoolerFull reports whether err is a pooler's notice that it or its server has no room.
 func PoolerFull(err error) bool {
 	return endedWith(err, "no more connections", "connections exceeded", "query_wait_timeout",
-		"too many clients", "too many connections", "connection slots")
+		"too many clients", "too many connections", "connection slots", "to check out connection")
 }
 
 // endedWith reports whether err is a notice with an SQLSTATE that the session is over, and contains

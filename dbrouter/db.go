@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/internal/sqlconn"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
 // DB returns a *sql.DB that routes each call by itself, for ORMs and generated code. Plain reads

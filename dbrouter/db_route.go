@@ -8,9 +8,9 @@ import (
 	"io"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
 type opKind int

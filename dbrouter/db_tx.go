@@ -5,10 +5,10 @@ import (
 	"context"
 	"database/sql/driver"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 func (c *handleConn) Begin() (driver.Tx, error) {

@@ -8,11 +8,11 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
 // Master runs statements on the master. It has the methods of sqlx.DB, stays valid across failover,

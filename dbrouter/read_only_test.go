@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 	"github.com/nines-go/nines/internal/timing"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/position"
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 	"github.com/nines-go/nines/internal/wake"
 )
 

@@ -15,10 +15,10 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/gate"
 	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/dbrouter/internal/probe"
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/wake"
 )

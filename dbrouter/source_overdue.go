@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/probe"
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/sqlconn"
 )
 
 // minUpload is the time for sending a request that needs no allowance, because the time between two

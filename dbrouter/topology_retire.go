@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn"
 )
 
 // The causes with which the router cancels calls on an old master.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/queries"
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/sqlconn"
 )
 
 // activityQuery asks about an overdue call. Simulated sessions have no number.
@@ -156,7 +156,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		return &rows{columns: []string{"statement_timeout"}, values: [][]driver.Value{{"0"}}}, nil
 	case queries.PostgresProduct, queries.PostgresSubscriber:
 		return &rows{columns: []string{"aurora", "subscriber"}, values: [][]driver.Value{{false, false}}}, nil
-	case queries.ReadOnlyByDefault: // no transaction overrides SetReadOnly here
+	case sqlconn.ShowReadOnly: // no transaction overrides SetReadOnly here
 		return &rows{columns: []string{"default_transaction_read_only"}, values: [][]driver.Value{{"off"}}}, nil
 	case queries.Identity:
 		return &rows{columns: []string{"system_identifier"}, values: [][]driver.Value{{int64(42)}}}, nil

@@ -59,7 +59,7 @@
 // Attend).
 //
 // A router wraps the driver, so it alone can watch the program's calls in flight. It asks the server
-// about one that has outlasted its query timeout (see package dbrouter/internal/sqlconn), and it
+// about one that has outlasted its query timeout (see package internal/sqlconn), and it
 // follows a new master by itself. poolwatch therefore repairs no pool of a router. It only reports
 // the Standing of one that has a background pool.
 //

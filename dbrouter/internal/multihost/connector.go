@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn"
 )
 
 // A Connector connects to the hosts that a Survey does not consider silent.

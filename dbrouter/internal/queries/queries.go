@@ -75,6 +75,3 @@ const (
 
 // Ping succeeds on any server that runs queries.
 const Ping = `SELECT 1`
-
-// ReadOnlyByDefault returns "on" if PostgreSQL's transactions are read-only by default.
-const ReadOnlyByDefault = "SHOW default_transaction_read_only"

@@ -7,8 +7,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // statementError returns the error to report for query, given the result of the driver.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // There are more statements than slots, so they replace each other.

@@ -4,8 +4,8 @@ import (
 	"hash/maphash"
 	"sync/atomic"
 
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // noteTiming records the timing of a statement, and reports whether it may outlast the timeout on a

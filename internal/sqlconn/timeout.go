@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 type timeoutKey struct{}

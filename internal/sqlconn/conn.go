@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // cancelGrace is how long a driver has to return by itself after the context has ended.

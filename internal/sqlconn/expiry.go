@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
 // The errors with which the servers report their statement timeouts.

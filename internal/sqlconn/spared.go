@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql/driver"
 
-	"github.com/nines-go/nines/dbrouter/internal/queries"
 	"github.com/nines-go/nines/internal/cpulag"
 )
 
@@ -68,5 +67,5 @@ func ping(ctx context.Context, conn driver.Conn) error {
 	if p, ok := conn.(driver.Pinger); ok {
 		return p.Ping(ctx)
 	}
-	return execute(ctx, conn, queries.Ping)
+	return execute(ctx, conn, "SELECT 1")
 }

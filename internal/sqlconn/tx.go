@@ -6,7 +6,6 @@ import (
 	"database/sql/driver"
 	"fmt"
 
-	"github.com/nines-go/nines/dbrouter/internal/queries"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -87,6 +86,9 @@ func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	return tx, nil
 }
 
+// ShowReadOnly returns "on" if PostgreSQL's transactions are read-only by default.
+const ShowReadOnly = "SHOW default_transaction_read_only"
+
 // obeyReadOnly makes a new transaction read-only if that is the server's default. SHOW takes no
 // snapshot, so the program can still set the isolation level.
 func obeyReadOnly(ctx context.Context, conn driver.Conn) error {
@@ -95,7 +97,7 @@ func obeyReadOnly(ctx context.Context, conn driver.Conn) error {
 		return nil // not lib/pq
 	}
 
-	rows, err := q.QueryContext(ctx, queries.ReadOnlyByDefault, nil)
+	rows, err := q.QueryContext(ctx, ShowReadOnly, nil)
 	if err != nil {
 		return err
 	}

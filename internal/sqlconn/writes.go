@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // WriteObserver is notified of the writes on the connections of a pool.

@@ -1,8 +1,8 @@
 package sqlconn
 
 import (
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // maxRemembered bounds the text that a connection keeps, in bytes.

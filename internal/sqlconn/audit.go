@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"sync/atomic"
 
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
 // Audit collects the evidence on why a transaction of RunTx failed, and on whether it left writes

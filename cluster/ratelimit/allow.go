@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -94,8 +93,10 @@ func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {
 
 // Attempt limits failures, such as wrong passwords. If all the limits allow another call, it runs
 // try. The call counts against each of them, unless try returns true. If any limit refuses, try
-// does not run and nothing is counted. Result.Allowed reports whether try ran. The errors are those
-// of Allow.
+// does not run and nothing is counted. Result.Allowed reports whether try ran.
+//
+// Attempt returns the errors of Allow. It also returns one, and does not run try, if the database
+// does not count the call within Config.Timeout, as in an outage or while the pool is full.
 //
 // The call is counted before try runs and uncounted afterwards, so concurrent attempts cannot
 // exceed a limit. Attempt takes no batches, and costs two statements per limit. A node that is
@@ -138,9 +139,15 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 			return l.count(wait, false), nil
 		}
 		tokens = append(tokens, t)
+
+		// The node's own count lacks the failures on other nodes.
+		if t.source == fromNode {
+			return Result{}, fmt.Errorf("ratelimit: the attempt cannot be counted, so try again later; "+
+				"if the database is only slow, raise Config.Timeout: %w", l.db.lastFailure())
+		}
 	}
 
-	result := l.count(0, slices.ContainsFunc(tokens, func(t token) bool { return t.source == fromNode }))
+	result := l.count(0, false)
 	failed = true // if try panics
 	failed = !try()
 	return result, nil

@@ -75,6 +75,14 @@ func (d *database) usable() bool {
 	return d.outage.CompareAndSwap(o, &outage{o.err, time.Now()})
 }
 
+// lastFailure returns the cause of the outage, or errOutage if that has just ended.
+func (d *database) lastFailure() error {
+	if o := d.outage.Load(); o != nil {
+		return o.err
+	}
+	return errOutage
+}
+
 // take requests tokens. If ctx ends before the statement is sent, it returns errAbandoned.
 func (d *database) take(ctx context.Context, c call, batch int64) (grant, error) {
 	return d.run(ctx, func(ctx context.Context, q expiring.Querier) (grant, error) {

@@ -25,6 +25,7 @@
 //     while its own node holds less than its Cost.
 //   - A node that was refused a key refuses it from memory until the limit allows a call, or
 //     until it learns of a Reset.
+//   - Attempt runs its function only after the database has counted the call.
 //
 // # Not guaranteed
 //
@@ -34,9 +35,10 @@
 // # Failures
 //
 // If a statement fails or exceeds Config.Timeout, the node enforces each limit alone until the
-// database responds again, so N nodes allow up to N times Max. Calls return no error and do not
-// wait meanwhile. The node keeps its own counts and the refusals that it knows of, both when the
-// outage begins and when it ends. The tokens of a node that crashes are lost for that window.
+// database responds again, so N nodes allow up to N times Max. Allow returns no error and does not
+// wait meanwhile, whereas Attempt returns an error in place of allowing a call. The node keeps its
+// own counts and the refusals that it knows of, both when the outage begins and when it ends. The
+// tokens of a node that crashes are lost for that window.
 //
 // # Limits
 //

@@ -33,8 +33,8 @@ type DB interface {
 type Config struct {
 	// DB holds the table nines_rate_limits. It is required.
 	DB DB
-	// Timeout is how long a statement may take before the node enforces the limits alone. The
-	// default is 1 s.
+	// Timeout is how long a statement may take before the node enforces the limits alone, and
+	// Attempt returns errors. The default is 1 s.
 	Timeout time.Duration
 	// MaxKeys is how many keys the node remembers, at under 300 bytes each. The default is 100,000.
 	// Beyond it, the node forgets keys that are far from their limit. That costs statements, and

@@ -15,13 +15,13 @@ package ratelimit
 //     grant is the database's response to a request for them.
 //   - A pending token belongs to an Attempt that is in flight. To settle it is to keep it counted or
 //     to return it.
-//   - During an outage, a node decides alone, by its own count.
+//   - During an outage, a node decides alone, by its own count. Attempt returns such a token unused.
 //
 // # Files
 //
 //	limiter.go     Config, Open, Run, Check and Stats
 //	allow.go       Limit, Allow and Attempt, and take, which connects memory and the database
-//	middleware.go  Middleware
+//	middleware.go  Middleware, and the functions that name a client
 //	remaining.go   Remaining
 //	reset.go       Reset, and how other nodes learn of it
 //	memory.go      what a node knows of each rule, and the decisions that need no I/O

@@ -36,19 +36,48 @@ func testOutage(t *testing.T, servers *lab.PostgresCluster) {
 	require.Equal(t, 1, ns[:1].allow(t, 400, begun), "a node keeps its count")
 	require.Zero(t, ns.allow(t, 400, spent), "a refusal holds")
 	signIn := hourly("sign-in", 1)
-	require.True(t, attempt(t, ns[0], succeed, signIn))
-	require.True(t, attempt(t, ns[0], fail, signIn))
-	require.False(t, attempt(t, ns[0], succeed, signIn))
+	for _, l := range ns {
+		requireUncounted(t, l, signIn)
+	}
+	require.False(t, attempt(t, ns[0], succeed, spent), "a known refusal is no error")
 	require.True(t, health.IsWarning(ns[0].Check(t.Context())))
 	stats := ns[0].Stats()
 	require.True(t, stats.Alone)
-	require.EqualValues(t, 5+1+2, stats.AllowedAlone)
+	require.EqualValues(t, 5+1, stats.AllowedAlone)
 
 	servers.Start(0)
 	timing.EventuallySucceeds(t, func() error { return ns[0].Check(t.Context()) })
 	timing.Eventually(t, func() bool { allow(t, ns[1], hourly("any", 499)); return !ns[1].Stats().Alone })
 	require.Zero(t, ns.allow(t, 40, fresh), "the calls of the outage still count")
 	require.Equal(t, 5, ns.allow(t, 40, hourly("after", 5)))
+	require.True(t, attempt(t, ns[0], fail, signIn), "an attempt that did not run has not counted")
+	require.False(t, attempt(t, ns[1], succeed, signIn))
+}
+
+// requireUncounted requires that an attempt fails without running, and returns its error.
+func requireUncounted(t *testing.T, l *ratelimit.Limiter, limit ratelimit.Limit) error {
+	t.Helper()
+	result, err := l.Attempt(t.Context(), func() bool { t.Error("the attempt ran"); return false }, limit)
+	require.ErrorContains(t, err, "the attempt cannot be counted")
+	require.False(t, result.Allowed)
+	return err
+}
+
+func TestAttemptAllowsNothingWhileThePoolIsFull(t *testing.T) {
+	t.Parallel()
+	db := expiringtest.SQLite(t)
+	l := open(t, 1, ratelimit.Config{DB: db, Timeout: 50 * time.Millisecond})[0]
+	db.SetMaxOpenConns(1)
+	conn, err := db.Conn(t.Context())
+	require.NoError(t, err)
+	defer conn.Close()
+
+	for _, limit := range []ratelimit.Limit{hourly("sliding", 2), hourly("window", 200), hourly("batched", 5000)} {
+		for range 3 {
+			require.ErrorIs(t, requireUncounted(t, l, limit), context.DeadlineExceeded)
+		}
+		require.True(t, allow(t, l, limit).Allowed)
+	}
 }
 
 // lib/pq waits for a frozen server whatever its context says.

@@ -270,22 +270,56 @@ func TestMiddleware(t *testing.T) {
 		"[2001:db8::1]:1": "[2001:db8::2%eth0]:2", "[2001:db8:0:1::1]:1": "2001:db8:0:1::9", "@": "@",
 	} {
 		began := time.Now()
-		require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, first, nil).Code, first)
-		w := serve(t.Context(), 1, second, nil)
+		require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, first, ratelimit.RemoteAddr).Code, first)
+		w := serve(t.Context(), 1, second, ratelimit.RemoteAddr)
 		require.Equal(t, http.StatusTooManyRequests, w.Code, second)
 		wait, err := time.ParseDuration(w.Header().Get("Retry-After") + "s")
 		require.NoError(t, err)
 		require.True(t, time.Hour-time.Since(began)-time.Millisecond <= wait && wait <= time.Hour, "%v", wait)
 	}
-	header := func(r *http.Request) string { return r.Header.Get("X-Forwarded-For") }
-	require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, "192.0.2.1:1", header).Code)
-	require.Equal(t, http.StatusNotFound, serve(t.Context(), 1, "192.0.2.1:1", header).Code)
+	require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, "192.0.2.1:1", ratelimit.ForwardedFor).Code)
+	require.Equal(t, http.StatusNotFound, serve(t.Context(), 1, "192.0.2.1:1", ratelimit.ForwardedFor).Code)
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.Equal(t, http.StatusServiceUnavailable, serve(ended, 0, "192.0.2.9:1", nil).Code)
-	require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, "192.0.2.9:1", nil).Code)
+	require.Equal(t, http.StatusServiceUnavailable, serve(ended, 0, "192.0.2.9:1", ratelimit.RemoteAddr).Code)
+	require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, "192.0.2.9:1", ratelimit.RemoteAddr).Code)
 	require.NoError(t, ns[0].Check(t.Context()), "a client that leaves is no outage")
+}
+
+func TestForwardedFor(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		header []string
+		want   string
+	}{
+		{[]string{"203.0.113.1"}, "203.0.113.1"},
+		{[]string{"198.51.100.7, 198.51.100.8,  203.0.113.1 "}, "203.0.113.1"},
+		{[]string{"198.51.100.7", "203.0.113.1"}, "203.0.113.1"},
+		{[]string{"203.0.113.1:4711"}, "203.0.113.1"},
+		{[]string{"::ffff:203.0.113.1"}, "203.0.113.1"},
+		{[]string{"2001:db8::1"}, "2001:db8::/64"},
+		{[]string{"[2001:db8::2]"}, "2001:db8::/64"},
+		{[]string{"[2001:db8::3]:4711"}, "2001:db8::/64"},
+		{[]string{"198.51.100.7, unknown"}, "10.0.0.9"},
+		{[]string{"198.51.100.7,"}, "10.0.0.9"},
+		{nil, "10.0.0.9"},
+	} {
+		r := &http.Request{RemoteAddr: "10.0.0.9:4000", Header: http.Header{"X-Forwarded-For": c.header}}
+		require.Equal(t, c.want, ratelimit.ForwardedFor(r), "%q", c.header)
+	}
+}
+
+// Whatever a client puts into the header, the address that the balancer appends decides.
+func FuzzForwardedFor(f *testing.F) {
+	f.Add("198.51.100.7")
+	f.Add(`"[::1],`)
+	f.Fuzz(func(t *testing.T, forged string) {
+		for _, header := range [][]string{{forged + ", 203.0.113.1"}, {forged, "203.0.113.1"}} {
+			r := &http.Request{Header: http.Header{"X-Forwarded-For": header}}
+			require.Equal(t, "203.0.113.1", ratelimit.ForwardedFor(r))
+		}
+	})
 }
 
 func TestBadInput(t *testing.T) {
@@ -308,9 +342,10 @@ func TestBadInput(t *testing.T) {
 		require.ErrorContains(t, l.Reset(t.Context(), limit), want)
 		_, _, err = l.Remaining(t.Context(), limit)
 		require.ErrorContains(t, err, want)
-		require.Panics(t, func() { l.Middleware(limit, nil) })
+		require.Panics(t, func() { l.Middleware(limit, ratelimit.RemoteAddr) })
 	}
 	_, err = l.Attempt(t.Context(), fail)
 	require.ErrorContains(t, err, "at least one Limit")
+	require.Panics(t, func() { l.Middleware(hourly("k", 1), nil) })
 	require.Zero(t, l.Stats())
 }

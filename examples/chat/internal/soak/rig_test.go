@@ -173,9 +173,7 @@ func (n *node) writeConfig() {
 	clusterSettings := map[string]any{
 		"Enable": true, "ClusterName": "soak", "NodeName": fmt.Sprint("node", n.i+1),
 		"AdvertiseAddress": addr(n.host), "EncryptionKeys": []string{n.key},
-	}
-	if n.program == self { // the release has neither setting
-		clusterSettings["Zone"], clusterSettings["Links"] = n.zone, n.links
+		"Zone": n.zone, "Links": n.links,
 	}
 	text, err := json.Marshal(map[string]any{
 		"ServiceSettings": map[string]any{"AdminToken": adminToken, "MaxRequests": 8, "TrustedProxies": []string{addr(proxyHost)}},

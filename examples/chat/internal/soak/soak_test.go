@@ -46,8 +46,7 @@ func TestSoak(t *testing.T) {
 	require.Contains(t, []string{settings.LinksTCP, settings.LinksFallback, settings.LinksSQL}, *links, "-links")
 	require.True(t, *count >= 2 && *count <= 9, "-nodes %d: give a number from 2 to 9", *count)
 	require.Positive(t, *rate, "-rate")
-	portless := *links == settings.LinksSQL
-	skipCuts := portless && *only == "" // they would change nothing
+	skipCuts := *links == settings.LinksSQL && *only == "" // they would change nothing
 	long := *length > 0
 	budget, hold, rooms := *length, history.MaxStall+2*time.Second, 5
 	if !long {
@@ -62,7 +61,7 @@ func TestSoak(t *testing.T) {
 	require.NotEmpty(t, chosen, "-faults matches no fault")
 	out, program := cmp.Or(*outDir, t.TempDir()), self
 	require.NoError(t, os.MkdirAll(out, 0o755))
-	if long && selected.MatchString(upgrade.name) && !portless { // the release needs its port
+	if long && selected.MatchString(upgrade.name) {
 		program = buildRelease(t)
 	}
 
@@ -199,6 +198,7 @@ func (r *rig) inject(l *load, rng *rand.Rand, hold time.Duration, faults ...faul
 	return err == nil
 }
 
+// buildRelease returns the chat server of the previous release.
 func buildRelease(t *testing.T) string {
 	tree, err := exec.Command("../../../../scripts/release-tree").Output()
 	lab.Need(t, "the source of the release", err)

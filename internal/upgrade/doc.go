@@ -1,5 +1,6 @@
-// Package upgrade tests that the working tree is compatible with every release: it opens the data
-// that a release has stored, runs beside its nodes and serves its clients.
+// Package upgrade tests that the working tree opens the data that any release has stored, runs
+// beside the nodes of the previous release and serves its clients. The tests of protocols also run
+// with older releases, although docs/compatibility.md promises only their stored data.
 //
 // The tests build two programs from each source tree: the chat server, and the application in
 // testdata/fixture. From the fourth release on, rolling upgrades run the chat with stretched

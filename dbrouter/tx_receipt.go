@@ -65,7 +65,7 @@ func (t *topology) createReceipts(ctx context.Context) error {
 		return t.master.db.GetContext(ctx, &t.receipts, queries.FindReceipts(string(t.dialect)))
 	}
 	if look() == nil {
-		return nil
+		return migrate.RevokeAPIAccess(ctx, t.master.db)
 	}
 
 	if err := migrate.Apply(ctx, t.master.db, "dbrouter", Migrations()); err != nil {

@@ -27,7 +27,8 @@ import (
 //
 // The script is for a database without those tables. Each of its sections begins with a line such
 // as "-- Schema jobs, file postgres/0001_jobs.sql". Released sections never change, so to upgrade,
-// apply those that the new release adds.
+// apply those that the new release adds. On PostgreSQL, apply the last section each time as well. It
+// keeps the roles of Supabase's HTTP API out of the tables.
 func Schema(driver string) (string, error) {
 	d, err := dialect.Of(driver)
 	if err != nil {
@@ -54,6 +55,10 @@ func Schema(driver string) (string, error) {
 			text, _ := fs.ReadFile(part.files, name) // the file is embedded
 			fmt.Fprintf(&script, "-- Schema %s, file %s\n%s\n", part.name, name, text)
 		}
+	}
+
+	if d == dialect.Postgres {
+		fmt.Fprintf(&script, "-- Access of Supabase's API roles: apply this section after every upgrade\n%s;\n", migrate.RevokeSQL)
 	}
 	return script.String(), nil
 }

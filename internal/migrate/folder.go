@@ -30,6 +30,15 @@ var (
 	destructive   = regexp.MustCompile(`^(DROP|DELETE|TRUNCATE|ALTER .* DROP) `)
 )
 
+// newFile returns a file that has only a name, and the version in it.
+func newFile(name string) *file {
+	f := &file{name: name, recorded: map[int]string{}}
+	if m := versionPrefix.FindStringSubmatch(name); m != nil {
+		f.version = strings.ReplaceAll(m[1]+m[2], "_", ".")
+	}
+	return f
+}
+
 // readFolder reads the migration files of a dialect, in the order of their names.
 func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
 	if fsys == nil {
@@ -43,11 +52,7 @@ func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
 
 	var files []*file
 	for _, entry := range entries {
-		f := &file{name: entry.Name(), recorded: map[int]string{}}
-		if m := versionPrefix.FindStringSubmatch(f.name); m != nil {
-			f.version = strings.ReplaceAll(m[1]+m[2], "_", ".")
-		}
-
+		f := newFile(entry.Name())
 		switch {
 		case path.Ext(f.name) == ".sql":
 			text, err := fs.ReadFile(fsys, path.Join(string(d), f.name))

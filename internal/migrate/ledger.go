@@ -25,25 +25,29 @@ const (
 	maxFileName = 200
 )
 
-// locate selects the quoting mode, the current schema and the schema of a readable ledger, if any.
+// locate selects the quoting mode, the current schema, the schema of a readable ledger, if any, and
+// whether the server has the API roles of access.go.
 var locate = map[dialect.Dialect]string{
 	dialect.Postgres: `SELECT current_setting('standard_conforming_strings'), current_schema(),
 		(SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-		WHERE c.oid = to_regclass('nines_migrations') AND has_table_privilege(c.oid, 'SELECT'))`,
+		WHERE c.oid = to_regclass('nines_migrations') AND has_table_privilege(c.oid, 'SELECT')),
+		EXISTS (` + apiRoles + `)`,
 	dialect.MySQL: `SELECT @@sql_mode, DATABASE(), (SELECT DATABASE() FROM information_schema.tables
-		WHERE table_schema = DATABASE() AND table_name = 'nines_migrations')`,
+		WHERE table_schema = DATABASE() AND table_name = 'nines_migrations'), FALSE`,
 	dialect.SQLite: `SELECT '', 'main',
-		(SELECT 'main' FROM sqlite_master WHERE name = 'nines_migrations')`,
+		(SELECT 'main' FROM sqlite_master WHERE name = 'nines_migrations'), 0`,
 }
 
 // readLedger finds the ledger and reads all rows of the schema. The ledger's name is qualified
 // because a migration may change the search path or the current database.
 func (m *migrator) readLedger(ctx context.Context) error {
 	var current, found sql.NullString
-	if err := m.conn.QueryRowContext(ctx, locate[m.dialect]).Scan(&m.mode, &current, &found); err != nil {
+	err := m.conn.QueryRowContext(ctx, locate[m.dialect]).Scan(&m.mode, &current, &found, &m.hasAPIRoles)
+	if err != nil {
 		return err
 	}
 
+	m.gone = map[string]*file{}
 	m.ledger = "nines_migrations"
 	if found.Valid {
 		m.ledger = m.quote(found.String) + ".nines_migrations"
@@ -57,9 +61,11 @@ func (m *migrator) readLedger(ctx context.Context) error {
 		err := m.each(ctx, m.onLedger(`SELECT file, step, sum FROM %s WHERE name=?`),
 			[]any{m.name}, []any{&name, &r.step, &r.sum}, func() {
 				m.known = true
-				if f := byName[name]; f != nil {
-					f.recorded[r.step] = r.sum
+				if byName[name] == nil {
+					m.gone[name] = newFile(name)
+					byName[name] = m.gone[name]
 				}
+				byName[name].recorded[r.step] = r.sum
 			})
 		if err != nil {
 			return err
@@ -67,9 +73,10 @@ func (m *migrator) readLedger(ctx context.Context) error {
 	}
 
 	// A ledger further down the search path counts only if it already knows these files.
-	started := func(f *file) bool { return len(f.chunks) > 0 && f.matches(1) }
+	started := func(f *file) bool { return (len(f.chunks) > 0 && f.matches(1)) || m.formerName(f) != "" }
 	if m.known && found != current && !slices.ContainsFunc(m.files, started) {
 		m.known = false
+		clear(m.gone)
 		for _, f := range m.files {
 			clear(f.recorded)
 		}
@@ -91,7 +98,11 @@ func (m *migrator) onLedger(query string) string {
 // an attempt can collide with theirs.
 func (m *migrator) createLedger(ctx context.Context) error {
 	create := func() error {
-		return m.exec(ctx, m.onLedger(`CREATE TABLE IF NOT EXISTS %s `+ledgerColumns))
+		err := m.exec(ctx, m.onLedger(`CREATE TABLE IF NOT EXISTS %s `+ledgerColumns))
+		if err != nil || !m.hasAPIRoles {
+			return err
+		}
+		return m.exec(ctx, RevokeSQL)
 	}
 	err := m.locked(ctx, create)
 	for range 5 {

@@ -130,7 +130,10 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 		if err := record(group); err != nil {
 			return err
 		}
-		return m.send(ctx, f, group)
+		if err := m.send(ctx, f, group); err != nil {
+			return err
+		}
+		return m.revokeCreated(ctx, group)
 	}
 
 	// The last statement may be DDL, which commits the others even if it fails.

@@ -49,8 +49,8 @@ func (cfg Config) validate() error {
 
 	if cfg.DataSource == "" {
 		invalid("DataSource is empty: set it to the data source of the master")
-	} else if err == nil {
-		if why := datasource.Mismatch(d, cfg.DataSource); why != "" && cfg.Connector == nil {
+	} else if err == nil && cfg.Connector == nil {
+		if why := datasource.Refusal(cfg.DriverName, d, cfg.DataSource); why != "" {
 			invalid("DataSource %q %s", Redact(cfg.DataSource), why)
 		}
 	}
@@ -72,7 +72,7 @@ func (cfg Config) validate() error {
 				invalid("%s is empty: set it to a data source or remove it", field)
 				continue
 			}
-			if why := datasource.Mismatch(d, dsn); err == nil && why != "" && cfg.Connector == nil {
+			if why := datasource.Refusal(cfg.DriverName, d, dsn); err == nil && why != "" && cfg.Connector == nil {
 				invalid("%s %q %s", field, Redact(dsn), why)
 			}
 

@@ -54,7 +54,7 @@ func validate(dataSource string) (err error) {
 	if dataSource == "" {
 		return errors.New("the data source is empty: pass that of the master database")
 	}
-	if reason := datasource.Mismatch(dialect.Postgres, dataSource); reason != "" {
+	if reason := datasource.Refusal("postgres", dialect.Postgres, dataSource); reason != "" {
 		return errors.New("the data source " + reason)
 	}
 

@@ -3,7 +3,8 @@
 //
 // [Redact], [Scrub] and [Explain] keep a DSN's secrets out of errors and logs. They show the user,
 // address, database and harmless options. Where the end of a password is unclear, they hide the
-// longer reading. [Hosts], [Endpoint] and [Mismatch] report which servers and dialect a DSN is for.
+// longer reading. [Hosts] and [Endpoint] report which servers a DSN is for, and [Refusal] why it
+// must not reach its driver.
 package datasource
 
 import (

@@ -32,11 +32,12 @@ func postgresWithTimeout(dsn, option string) string {
 		return dsn
 	}
 
-	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
-		if hasOption(dsn, "connect_timeout", "service") {
+	if isPostgresURL(dsn) {
+		login, rest := cutLogin(dsn)
+		if hasOption(rest, "connect_timeout", "service") {
 			return dsn
 		}
-		return withOption(dsn, option)
+		return login + withOption(rest, option)
 	}
 
 	pairs := keyValues(dsn)

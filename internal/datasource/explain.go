@@ -45,8 +45,7 @@ var remedies = map[dialect.Dialect]string{
 // Explain describes a failure to connect to dsn. It uses the driver's text only if the driver has
 // parsed dsn and cannot have taken a part of a secret for the host, user, database or an option.
 func Explain(d dialect.Dialect, dsn string, err error) string {
-	if u, ok := errors.AsType[*url.Error](err); (ok && u.Op == "parse") ||
-		strings.Contains(err.Error(), "cannot parse `") /* pgx */ {
+	if isParseError(err) {
 		return Unparsable(d, err)
 	}
 
@@ -65,6 +64,12 @@ func Explain(d dialect.Dialect, dsn string, err error) string {
 		cause = "timeout"
 	}
 	return cause + " (the driver's message is withheld because it may quote the password): " + remedies[d]
+}
+
+// isParseError reports whether a driver of PostgreSQL has failed to parse its data source.
+func isParseError(err error) bool {
+	u, ok := errors.AsType[*url.Error](err)
+	return (ok && u.Op == "parse") || strings.Contains(err.Error(), "cannot parse `") // pgx
 }
 
 var word = regexp.MustCompile(`\w+`)

@@ -25,7 +25,7 @@ var parallelLists = []string{"host", "hostaddr", "port"}
 // ParseHostList returns nil unless dsn names several hosts.
 func ParseHostList(dsn string) *HostList {
 	l := &HostList{dsn: dsn}
-	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
+	if isPostgresURL(dsn) {
 		l.parseURL()
 	} else {
 		if keyValues(dsn + " end=1")["end"] != "1" {
@@ -46,16 +46,12 @@ func ParseHostList(dsn string) *HostList {
 
 // parseURL splits the URL into its parts. Of several options with one key, the first counts.
 func (l *HostList) parseURL() {
-	address, query, _ := strings.Cut(l.dsn, "?")
-	start := strings.Index(address, "//") + 2
-	end := len(address)
-	if i := strings.IndexByte(address[start:], '/'); i >= 0 {
-		end = start + i
-	}
-	start += strings.LastIndexByte(address[start:end], '@') + 1
-	l.prefix = address[:start]
-	l.hosts = strings.Split(address[start:end], ",")
-	l.path = address[end:]
+	login, rest := cutLogin(l.dsn)
+	list, pathAndQuery := cutHosts(rest)
+	path, query, _ := strings.Cut(pathAndQuery, "?")
+	l.prefix = login
+	l.hosts = strings.Split(list, ",")
+	l.path = path
 
 	l.query = strings.FieldsFunc(query, func(r rune) bool { return r == '&' })
 	l.options = map[string]string{}

@@ -15,83 +15,51 @@ import (
 // and hides the rest wherever a driver might misread a password.
 
 var (
-	firstPair    = regexp.MustCompile(`^\s*\w+\s*=`)                         // PostgreSQL's key=value form
+	firstPair    = regexp.MustCompile(`^\s*[\w.]+\s*=`)                      // PostgreSQL's key=value form
 	mysqlNetwork = regexp.MustCompile(`(?s)^(?:.*@)?(tcp|unix)\(([^)]*)\)?`) // after the last @
 
-	pgxRegistered = regexp.MustCompile(`^registeredConnConfig\d+$`) // from stdlib.RegisterConnConfig
-
-	// A MySQL login whose password starts with two slashes looks like a URL with the user as its
-	// scheme. These two expressions distinguish them.
-	mysqlLoginEnd = regexp.MustCompile(`@([\w-]+\(|/)`)
-	serverScheme  = regexp.MustCompile(`^(mysql|mariadb|postgres|postgresql)(\+|$)`)
+	// This matches a URL without a path, up to the start of its query.
+	queryAfterHosts = regexp.MustCompile(`^([^?]*@)?` + hosts + `\?\w+=`)
 )
 
-// Mismatch returns why dsn is not a data source of the dialect d, with a remedy, or "" if it may be
-// one. The text continues a sentence whose subject is the data source, and does not quote it.
-func Mismatch(d dialect.Dialect, dsn string) string {
-	scheme, _, isURL := strings.Cut(dsn, "://")
-	isURL = isURL && !strings.ContainsAny(scheme, " =@/?:")
-	postgres := isURL && (scheme == "postgres" || scheme == "postgresql")
-
-	// A password can contain the syntax of any other form, so the start of the text decides.
-	pairs := firstPair.MatchString(dsn)
-	otherForm := !pairs && !postgres // It is neither of the forms of PostgreSQL.
-	mysql := (otherForm && mysqlNetwork.MatchString(dsn)) || (isURL && scheme == "mysql")
-
-	switch d {
-	case dialect.Postgres:
-		switch {
-		case mysql:
-			return "is for MySQL: use host=… user=… dbname=…, or postgres://…, or DriverName mysql"
-		case strings.HasPrefix(dsn, "file:") || (otherForm && strings.Contains(dsn, ":memory:")):
-			return "is for SQLite: use host=… user=… dbname=…, or postgres://…, or DriverName sqlite"
-		case isURL && !postgres:
-			return "has a scheme other than postgres://: correct it"
-		case postgres:
-			if _, err := url.Parse(withoutHosts(dsn)); err != nil {
-				return "is not a URL: check the host and port; in a user or password write % as %25, @ as %40, " +
-					"/ as %2F, ? as %3F, # as %23 and a space as %20"
-			}
-		case !strings.Contains(dsn, "=") && !pgxRegistered.MatchString(dsn):
-			return "is neither key=value pairs nor a URL: use host=… user=… dbname=…, or postgres://…"
-		}
-	case dialect.MySQL:
-		switch {
-		case isURL && (serverScheme.MatchString(scheme) || !mysqlLoginEnd.MatchString(dsn)):
-			return "is a URL: the MySQL driver wants user:password@tcp(host:3306)/database"
-		case !mysql && strings.Contains(dsn, "host=") && strings.Contains(dsn, " "):
-			return "is for PostgreSQL: use user:password@tcp(host:3306)/database, or DriverName postgres"
-		case strings.HasPrefix(dsn, "file:"):
-			return "is for SQLite: use user:password@tcp(host:3306)/database, or DriverName sqlite"
-		}
-	case dialect.SQLite:
-		switch {
-		case isURL && scheme != "file":
-			return "is a URL of a server: use a file name or file:…, or the DriverName of that server"
-		case mysql:
-			return "is for MySQL: use a file name or file:…, or DriverName mysql"
-		case strings.Contains(dsn, "host=") && strings.Contains(dsn, " "):
-			return "is for PostgreSQL: use a file name or file:…, or DriverName postgres"
-		}
-	}
-	return ""
+func isPostgresURL(dsn string) bool {
+	return strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
 }
 
-// withoutHosts replaces the list of hosts that a PostgreSQL URL may have with a placeholder, so
-// that url.Parse accepts it.
-func withoutHosts(dsn string) string {
-	scheme, rest, _ := strings.Cut(dsn, "://")
-	end := strings.IndexAny(rest, "/?")
-	if end < 0 {
-		end = len(rest)
+// cutLogin splits a URL before its hosts. The password may contain any character but a slash.
+func cutLogin(dsn string) (login, rest string) {
+	_, rest, _ = strings.Cut(dsn, "://")
+	authority, _, _ := strings.Cut(rest, "/")
+	if queryAfterHosts.MatchString(authority) {
+		authority, _, _ = strings.Cut(authority, "?")
 	}
 
-	authority := rest[:end]
-	at := strings.LastIndexByte(authority, '@')
-	if hosts := authority[at+1:]; strings.Contains(hosts, ",") {
-		authority = authority[:at+1] + "host"
+	rest = rest[strings.LastIndexByte(authority, '@')+1:]
+	return strings.TrimSuffix(dsn, rest), rest
+}
+
+// cutHosts splits the rest from cutLogin after its hosts.
+func cutHosts(rest string) (list, pathAndQuery string) {
+	if end := strings.IndexAny(rest, "/?"); end >= 0 {
+		return rest[:end], rest[end:]
 	}
-	return scheme + "://" + authority + rest[end:]
+	return rest, ""
+}
+
+// withoutHostList replaces several hosts in the rest from cutLogin with one, so that url.Parse
+// accepts it.
+func withoutHostList(rest string) string {
+	if list, pathAndQuery := cutHosts(rest); strings.Contains(list, ",") {
+		return "host" + pathAndQuery
+	}
+	return rest
+}
+
+// withoutHosts returns a PostgreSQL URL without what url.Parse may refuse although a driver accepts
+// it, which is the login and a list of hosts.
+func withoutHosts(dsn string) string {
+	_, rest := cutLogin(dsn)
+	return "postgres://" + withoutHostList(rest)
 }
 
 // Endpoint returns "host port database" for the server that dsn names, so that two spellings of one
@@ -149,16 +117,10 @@ func BinaryParameters(dsn string) bool {
 
 // Hosts returns the host or host:port of each server that dsn names, if it names any.
 func Hosts(dsn string) []string {
-	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
-		_, rest, _ := strings.Cut(dsn, "://")
-		if i := strings.IndexAny(rest, "/?"); i >= 0 {
-			rest = rest[:i]
-		}
-		if i := strings.LastIndexByte(rest, '@'); i >= 0 {
-			rest = rest[i+1:]
-		}
-
-		hosts := strings.Split(rest, ",")
+	if isPostgresURL(dsn) {
+		_, rest := cutLogin(dsn)
+		list, _ := cutHosts(rest)
+		hosts := strings.Split(list, ",")
 		u, err := url.Parse(withoutHosts(dsn))
 		if err != nil {
 			return hosts
@@ -197,14 +159,24 @@ func withPorts(hosts []string, list string) []string {
 	return hosts
 }
 
-// keyValues parses PostgreSQL's key=value form. It stops at text that has no key.
+// keyValues returns the last value of each of the pairs, by its key in lower case.
 func keyValues(dsn string) map[string]string {
-	const space = " \t\n\v\f\r"
 	m := map[string]string{}
+	for _, p := range splitPairs(dsn) {
+		m[strings.ToLower(p.key)] = p.value
+	}
+	return m
+}
+
+type pair struct{ key, value string }
+
+// splitPairs parses PostgreSQL's key=value form. It stops at text that has no key.
+func splitPairs(dsn string) (pairs []pair) {
+	const space = " \t\n\v\f\r"
 	for rest := strings.TrimSpace(dsn); rest != ""; rest = strings.TrimSpace(rest) {
 		key, after, ok := strings.Cut(rest, "=")
 		if !ok {
-			return m
+			return pairs
 		}
 
 		after = strings.TrimLeft(after, space)
@@ -231,8 +203,8 @@ func keyValues(dsn string) map[string]string {
 			b.WriteByte(c)
 		}
 
-		m[strings.ToLower(strings.TrimSpace(key))] = b.String()
+		pairs = append(pairs, pair{strings.TrimSpace(key), b.String()})
 		rest = after[min(i, len(after)):]
 	}
-	return m
+	return pairs
 }

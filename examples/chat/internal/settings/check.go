@@ -64,7 +64,7 @@ func (c SqlSettings) checkDataSources() (errs []error) {
 	}
 
 	check := func(name, source string) {
-		if why := datasource.Mismatch(d, source); why != "" {
+		if why := datasource.Refusal(c.DriverName, d, source); why != "" {
 			errs = append(errs, fmt.Errorf("SqlSettings.%s %s", name, why))
 		}
 	}

@@ -36,7 +36,7 @@ func newSource(driverName, dataSource string) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkDataSource(d, dataSource); err != nil {
+	if err := checkDataSource(driverName, d, dataSource); err != nil {
 		return nil, err
 	}
 
@@ -65,8 +65,8 @@ func checkDriver(name string) (dialect.Dialect, error) {
 	return dialect.Of(name)
 }
 
-// checkDataSource refuses a data source that is missing, or is meant for another database.
-func checkDataSource(d dialect.Dialect, dataSource string) error {
+// checkDataSource refuses a data source that is missing, mistyped or meant for another database.
+func checkDataSource(driverName string, d dialect.Dialect, dataSource string) error {
 	const empty = "the data source is empty: "
 	switch path, _, _ := strings.Cut(dataSource, "?"); {
 	case dataSource == "" && d == dialect.Postgres:
@@ -77,7 +77,7 @@ func checkDataSource(d dialect.Dialect, dataSource string) error {
 		return errors.New(empty + "pass the name of a file")
 	}
 
-	if why := datasource.Mismatch(d, dataSource); why != "" {
+	if why := datasource.Refusal(driverName, d, dataSource); why != "" {
 		// The text names the field of a router's Config.
 		return errors.New("the data source " + strings.ReplaceAll(why, "DriverName", "driverName"))
 	}

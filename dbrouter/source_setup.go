@@ -3,6 +3,7 @@ package dbrouter
 import (
 	"strings"
 
+	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -40,13 +41,14 @@ func (cfg Config) sessionSetup(d dialect.Dialect, readOnly bool) [][]string {
 }
 
 // sqliteSource adds the options that the router needs, unless the data source sets them:
-// transactions take the write lock at BEGIN, the journal is a write-ahead log, and a statement
-// waits 5 s for another process's lock.
+// transactions take the write lock at BEGIN, the journal is a write-ahead log, a commit is synced,
+// and a statement waits 5 s for another process's lock.
 func sqliteSource(driverName, dsn string) string {
 	// SQLite would end the path at a #, and open another file.
 	if path, _, _ := strings.Cut(dsn, "?"); strings.HasPrefix(path, "file:") {
 		dsn = strings.ReplaceAll(path, "#", "%23") + dsn[len(path):]
 	}
+	dsn = datasource.WithSyncedCommits(driverName, dsn)
 
 	has := func(words ...string) bool {
 		for _, w := range words {

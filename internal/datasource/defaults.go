@@ -60,16 +60,36 @@ func mysqlWithTimeout(dsn, option string) string {
 }
 
 // WithSQLiteDefaults returns dsn with those of the following settings that it lacks: a statement
-// waits 10 s for a lock, the journal is a write-ahead log, and a transaction takes the write lock
-// when it begins. The driver "sqlite3" is github.com/mattn/go-sqlite3, and any other has the options
-// of modernc.org/sqlite.
+// waits 10 s for a lock, the journal is a write-ahead log, a transaction takes the write lock when
+// it begins, and a commit is synced. The driver "sqlite3" is github.com/mattn/go-sqlite3, and any
+// other has the options of modernc.org/sqlite.
 func WithSQLiteDefaults(driverName, dsn string) string {
 	dsn = withPragma(driverName, dsn, "busy_timeout", "_timeout", "10000")
 	dsn = withPragma(driverName, dsn, "journal_mode", "_journal", "wal")
 	if !hasOption(dsn, "_txlock") {
 		dsn = withOption(dsn, "_txlock=immediate")
 	}
-	return dsn
+	return WithSyncedCommits(driverName, dsn)
+}
+
+// WithSyncedCommits makes SQLite sync each commit to the disk, unless dsn sets another level. Only
+// the driver "sqlite3" needs an option for that. Its default is NORMAL, with which a power failure
+// can undo the last commits in a write-ahead log.
+func WithSyncedCommits(driverName, dsn string) string {
+	// That driver ignores _pragma. It reads the first _sync, even an empty one, or else _synchronous.
+	options := queryOf(dsn)
+	key := "_synchronous"
+	if options.Has("_sync") {
+		key = "_sync"
+	}
+	if driverName != "sqlite3" || options.Get(key) != "" {
+		return dsn
+	}
+
+	if options.Has(key) {
+		return strings.Replace(dsn, "?", "?"+key+"=full&", 1)
+	}
+	return withOption(dsn, key+"=full")
 }
 
 // withPragma makes dsn set a pragma, to fallback unless dsn has a value for it. The driver "sqlite3"

@@ -113,8 +113,8 @@ func TestSQLiteDefaultsFillOnlyWhatIsMissing(t *testing.T) {
 	}
 
 	for dsn, added := range map[string]string{
-		"app.db":                            "?_busy_timeout=10000&_journal_mode=wal&_txlock=immediate",
-		"app.db?_timeout=1&_journal=DELETE": "&_txlock=immediate",
+		"app.db":                            "?_busy_timeout=10000&_journal_mode=wal&_txlock=immediate&_synchronous=full",
+		"app.db?_timeout=1&_journal=DELETE": "&_txlock=immediate&_synchronous=full",
 	} {
 		require.Equal(t, dsn+added, datasource.WithSQLiteDefaults("sqlite3", dsn))
 	}

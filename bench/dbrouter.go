@@ -152,7 +152,7 @@ func dbCost(b *bench) ([]row, error) {
 }
 
 // dbPoint compares a query by primary key through Router.DB with the same query on the bare driver.
-// Both read from the same PostgreSQL standby. They alternate in short turns, so that other load on
+// Both read from the same PostgreSQL master. They alternate in short turns, so that other load on
 // the machine affects both alike, and reconnect for each round, since server processes differ.
 func dbPoint(b *bench) (rows []row, err error) {
 	t := &labTB{}
@@ -187,7 +187,7 @@ func dbPointRound(c *lab.PostgresCluster, driver string, length time.Duration) (
 		return times, err
 	}
 	defer r.Close()
-	bare, err := sql.Open(driver, c.DSN(1))
+	bare, err := sql.Open(driver, c.DSN(0))
 	if err != nil {
 		return times, err
 	}
@@ -209,8 +209,8 @@ func dbPointRound(c *lab.PostgresCluster, driver string, length time.Duration) (
 	return times, nil
 }
 
-// dbMixed measures how many reads the replica serves, and how long they take, while the process
-// writes without sessions. It then counts the requests of a client that only reads, under lag.
+// dbMixed measures how many reads the replica serves, and how long they take, in sessions that
+// begin with a write. It then counts the requests of a client that only reads, under lag.
 func dbMixed(b *bench) (rows []row, err error) {
 	t := &labTB{}
 	defer t.end()
@@ -259,15 +259,16 @@ func dbMixed(b *bench) (rows []row, err error) {
 // dbMixedTurn makes one write and some reads, whose durations it appends to times. It returns how
 // many of them a replica served, and fails if one misses the write.
 func dbMixedTurn(db *sql.DB, reads int, times *[]float64) (onReplica int, err error) {
+	ctx, _ := dbrouter.WithSession(context.Background())
 	id, want := len(*times)%10000, 0
-	if err := db.QueryRow("UPDATE users SET n = n + 1 WHERE id = $1 RETURNING n", id).Scan(&want); err != nil {
+	if err := db.QueryRowContext(ctx, "UPDATE users SET n = n + 1 WHERE id = $1 RETURNING n", id).Scan(&want); err != nil {
 		return 0, err
 	}
 	for range reads {
 		var n int
 		var standby bool
 		began := time.Now()
-		if err := db.QueryRow("SELECT n, pg_is_in_recovery() FROM users WHERE id = $1", id).Scan(&n, &standby); err != nil {
+		if err := db.QueryRowContext(ctx, "SELECT n, pg_is_in_recovery() FROM users WHERE id = $1", id).Scan(&n, &standby); err != nil {
 			return 0, err
 		}
 		*times = append(*times, time.Since(began).Seconds()*1e6)

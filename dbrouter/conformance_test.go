@@ -25,7 +25,7 @@ func TestConformance(t *testing.T) {
 	setups(t, 2, func(t *testing.T, s *setup) {
 		s.book(t)
 		t.Run("own reads", func(t *testing.T) { testOwnReads(t, s) })
-		t.Run("own writes without a session", func(t *testing.T) { testOwnWrites(t, s) })
+		t.Run("reads without a session", func(t *testing.T) { testReadsWithoutSession(t, s) })
 		t.Run("own writes without a master", func(t *testing.T) { testOwnWritesWithoutMaster(t, s) })
 		t.Run("reader under lag", func(t *testing.T) { testReaderStaysOnReplica(t, s) })
 		t.Run("first statement", func(t *testing.T) { testFirstStatementRefused(t, s) })

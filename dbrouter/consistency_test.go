@@ -197,7 +197,7 @@ func post(c *http.Client, url string) (token string, err error) {
 	}
 	for _, c := range resp.Cookies() {
 		if c.Name == dbrouter.TokenCookie {
-			if !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode {
+			if c.Secure != (resp.TLS != nil) || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode {
 				return "", fmt.Errorf("cookie %v", c)
 			}
 			return c.Value, nil

@@ -11,23 +11,20 @@ import (
 	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
-// DB returns a *sql.DB that routes each call by itself, for ORMs and generated code. Plain reads
-// and read-only transactions go where those of [Router.Replica] go. Everything else goes to the
-// master: Exec, other transactions, queries that write or lock, queries that call a function other
-// than the common built-in ones, and reads of the catalog or of a migration tool's ledger.
+// DB returns a *sql.DB that routes each call by itself, for ORMs and generated code. In a session
+// (see [WithSession]), plain reads and read-only transactions run on a replica that has the
+// session's writes. Everything else goes to the master: Exec, other transactions, queries that
+// write or lock, queries that call a function other than the common built-in ones, and reads of the
+// catalog or of a migration tool's ledger.
 //
-// A read sees every write that this router completed before the read began, through any of its
-// handles. It uses a replica that has those writes, waits up to 20 ms for one, or runs on the
-// master. A session (see [WithSession]) narrows that to the writes of one client, on any node, and
-// [Stale] opts out. [UseMaster], [UseSearch], [ReplicaSafe] and [WithQueryTimeout] also adjust
-// single calls.
+// A read without a session runs on the master too, so it sees the writes of all nodes. While the
+// master is down, it runs on a replica that is not known to lack a write of this router. [Stale]
+// and [UseSearch] choose a replica with or without a session. [UseMaster], [ReplicaSafe] and
+// [WithQueryTimeout] also adjust single calls.
 //
 // A sql.Conn is one session on the master, except that its first call is routed like any other if
 // it is a plain read or a read-only transaction. The rest of [Master.DB] applies here too.
-func (r *Router) DB() *sql.DB {
-	r.marking.Do(func() { r.spawn(r.markWrites) })
-	return r.master.routed.get(r, &r.replica, sqlscan.Plain)
-}
+func (r *Router) DB() *sql.DB { return r.master.routed.get(r, &r.replica, sqlscan.Plain) }
 
 // DB returns a *sql.DB that runs everything on the master, with the retries that [Master]
 // describes. It and its prepared statements stay valid across failover, Reconfigure and Recycle.
@@ -51,7 +48,7 @@ func (rd *Reader) DB() *sql.DB { return rd.db.get(rd.r, rd, sqlscan.Doubtful) }
 type searchKey struct{}
 
 // UseSearch returns a context whose reads through [Router.DB] or [Reader.DB] go where those of
-// [Router.Search] go. [UseMaster] takes precedence.
+// [Router.Search] go, and see what those see. [UseMaster] takes precedence.
 func UseSearch(ctx context.Context) context.Context {
 	rt := routeOf(ctx)
 	if rt != nil && rt.prefersMaster { // A cache's Load has chosen the search replicas itself.

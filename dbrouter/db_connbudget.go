@@ -11,7 +11,7 @@ var _ connbudget.Router = (*handleConn)(nil)
 
 // NoteWrite counts a write that the library has made on the master through another pool, such as
 // the claim of a job through ha.Options.BackgroundDB.
-func (c *handleConn) NoteWrite() { c.h.r.writes.note() }
+func (c *handleConn) NoteWrite() { c.h.r.masterReads.noteWrite() }
 
 // MasterStats implements connbudget.Router.
 func (c *handleConn) MasterStats() sql.DBStats { return c.h.r.top.Load().master.db.Stats() }

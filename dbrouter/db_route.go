@@ -31,7 +31,6 @@ type operation struct {
 	kind  opKind
 	class sqlscan.Class
 	opts  driver.TxOptions
-	need  requirement // for connGuard; see readCall.need
 
 	rows   *sqlconn.Rows
 	result driver.Result
@@ -95,10 +94,13 @@ func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
 		return c.runPinned(ctx, t, op)
 	}
 
-	if c.suitsReplica(t, op) {
-		err = c.runRead(ctx, op)
-	} else {
+	switch {
+	case !c.suitsReplica(t, op):
 		err = c.runOnMaster(ctx, op)
+	case c.h.ofReader():
+		err = c.runRead(ctx, op)
+	default:
+		err = c.runAutomaticRead(ctx, t, op)
 	}
 
 	// A first Prepare binds nothing, because each execution is routed separately.
@@ -160,15 +162,9 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 		query = "SELECT"
 	}
 
-	rt := routeOf(ctx)
-	read := readCall{rd: rd, automatic: !c.h.ofReader()}
-	hasSession := rt != nil && rt.session != nil
-	acceptsStale := rt != nil && rt.stale != 0
-	read.ownWrites = read.automatic && !hasSession && !acceptsStale
-
-	read.start(ctx, query)
+	read := rd.begin(ctx, query)
 	defer read.release()
-	if c.held != nil && rt == nil && !read.ownWrites && read.t.serves(c.source, rd.search) {
+	if c.held != nil && routeOf(ctx) == nil && read.t.serves(c.source, rd.search) {
 		read.s = c.source // a sql.Conn stays on its replica
 	}
 
@@ -177,7 +173,6 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 			return c.runOnMaster(ctx, op)
 		}
 
-		op.need = read.need
 		err := c.attempt(ctx, read.t, read.s, op)
 		read.hung = err != nil && op.call.Aborted() != nil
 		if err != nil && op.executes() && read.t.classify(err) == FaultReadOnly {
@@ -201,7 +196,6 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 		return c.h.r.top.Load().noReplica()
 	}
 
-	op.need = requirement{}
 	w := c.h.r.master.begin(ctx, resultNone, op.Query)
 	w.onlyReads = op.onlyReads() || op.kind == opPrepare
 	switch {
@@ -312,12 +306,6 @@ func (op *operation) prefetch(t *topology, s *source) error {
 
 // perform sends op once on the held connection.
 func (c *handleConn) perform(ctx context.Context, op *operation) (err error) {
-	if g, ok := c.held.Guard().(*connGuard); ok && op.need.asOf != 0 {
-		// The guard checks that the server behind this connection has the router's writes.
-		g.need = op.need
-		defer func() { g.need = requirement{} }()
-	}
-
 	switch op.kind {
 	case opQuery:
 		err = c.held.Query(ctx, op.Request, op.rows)

@@ -225,7 +225,8 @@ func TestDBLeavesAFrozenReplica(t *testing.T) {
 	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
 		c.Server(1).Hang()
 		server := -1
-		require.NoError(t, r.DB().QueryRow("SELECT 1").Scan(&server, new(int)))
+		ctx, _ := dbrouter.WithSession(t.Context())
+		require.NoError(t, r.DB().QueryRowContext(ctx, "SELECT 1").Scan(&server, new(int)))
 		require.Zero(t, server)
 	})
 }
@@ -251,8 +252,10 @@ func testDBRoutes(t *testing.T, s *setup, r *dbrouter.Router) {
 	ctx, db := t.Context(), r.DB()
 	on := func(want int, ctx context.Context, db rowQuerier, rest string) {
 		t.Helper()
+		ctx, _ = dbrouter.WithSession(ctx)
 		assert.Equal(t, want, s.at(queryInt(ctx, t, db, "SELECT "+s.port+rest)), rest)
 	}
+	assert.Zero(t, s.at(queryInt(ctx, t, db, "SELECT "+s.port)), "without a session")
 	on(1, ctx, db, "")
 	on(2, dbrouter.UseSearch(ctx), db, "")
 	on(0, dbrouter.UseMaster(dbrouter.UseSearch(ctx)), db, "")
@@ -265,9 +268,8 @@ func testDBRoutes(t *testing.T, s *setup, r *dbrouter.Router) {
 	on(1, ctx, r.Replica().DB(), " FROM information_schema.schemata")
 	require.Equal(t, 2, queryInt(ctx, t, r.Master(), "SELECT count(*) FROM t"))
 	for want, opts := range []*sql.TxOptions{nil, {ReadOnly: true}} {
-		timing.Eventually(t, func() bool { return s.at(queryInt(ctx, t, db, "SELECT "+s.port)) == 1 },
-			"the replica has the router's writes")
-		tx, err := db.BeginTx(ctx, opts)
+		session, _ := dbrouter.WithSession(ctx)
+		tx, err := db.BeginTx(session, opts)
 		require.NoError(t, err)
 		on(want, ctx, tx, "")
 		on(want, ctx, tx, "")

@@ -56,7 +56,7 @@ package dbrouter
 //	read_budget.go         the bound on those retries
 //	read_requirement.go    what a replica must have for a read
 //	read_catchup.go        finding or waiting for such a replica
-//	read_ownwrites.go *    reading the router's own writes without a session
+//	read_master.go *       reads that prefer the master, such as those without a session
 //	lag.go                 WhenLagging, and converting a position into a lag in time
 //
 //	session.go             Session, and the routing options of a context

@@ -13,6 +13,7 @@
 //	defer router.Close()
 //	db := router.DB() // a *sql.DB for any ORM or generated code
 //
+//	ctx, _ = dbrouter.WithSession(ctx) // in an HTTP server, Router.Middleware does this
 //	_, err = db.ExecContext(ctx, "UPDATE users SET name = $1 WHERE id = $2", name, id)
 //	...
 //	// This runs on a replica that has the update, or else on the master.
@@ -31,7 +32,8 @@
 //
 // # Guarantees
 //
-//   - A read through Router.DB without a session sees the writes that the router has completed.
+//   - A read through Router.DB without a session runs on the master while that is up, unless
+//     [Stale] or [UseSearch] chooses a replica.
 //   - A read in a session sees the session's completed writes, and no older data than its earlier
 //     reads. If no replica can be shown to have them, the master serves the read.
 //   - Connections to replicas are read-only. A statement that writes or locks runs on the master,
@@ -44,9 +46,10 @@
 //
 // # Not guaranteed
 //
-//   - Without a session, a read may miss the writes of other nodes, and may see older data than the
-//     read before it. Through a Reader, it may also miss a write that has just returned.
-//   - While the master is down, Router.DB may miss last writes that never reached a replica.
+//   - Without a session, a read through a Reader or with [UseSearch] may miss recent writes, and may
+//     see older data than the read before it.
+//   - While the master is down, a read through Router.DB without a session may miss recent writes of
+//     other nodes, and those of this router in the last MonitorInterval.
 //   - A read with [Stale] ignores its session. On a replica that reports no log position, a
 //     session's guarantees depend on the reported lag being accurate to 2 s.
 //   - A write that fails with [ErrUnknownOutcome] may have been committed.

@@ -104,7 +104,8 @@ func everyPath(t *testing.T, r *dbrouter.Router, query string, dest any, args ..
 	defer st.Close()
 	errs["prepared"] = st.QueryRow(args...).Scan(dest)
 	for _, readOnly := range []bool{false, true} {
-		tx, err := r.DB().BeginTx(ctx, &sql.TxOptions{ReadOnly: readOnly})
+		session, _ := dbrouter.WithSession(ctx)
+		tx, err := r.DB().BeginTx(session, &sql.TxOptions{ReadOnly: readOnly})
 		require.NoError(t, err)
 		errs[fmt.Sprint("transaction ", readOnly)] = tx.Stmt(st).QueryRow(args...).Scan(dest)
 		_ = tx.Rollback()

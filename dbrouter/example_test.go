@@ -110,14 +110,14 @@ func ExampleRouter_Middleware() {
 		}
 	})
 	answer := httptest.NewRecorder()
-	r.Middleware(mux).ServeHTTP(answer, httptest.NewRequest("POST", "/posts", nil))
+	r.Middleware(mux).ServeHTTP(answer, httptest.NewRequest("POST", "https://example.com/posts", nil))
 	for _, c := range answer.Result().Cookies() {
 		fmt.Println(c.Name, c.Secure, c.HttpOnly)
 	}
 	// Output: dbrouter_token true true
 }
 
-// Over plain HTTP, the cookie must not be Secure.
+// The session also covers the subdomains of a site.
 func ExampleRouter_MiddlewareWith() {
 	cfg := dbroutertest.New(1).Config()
 	cfg.Logger = slog.New(slog.DiscardHandler)
@@ -127,9 +127,7 @@ func ExampleRouter_MiddlewareWith() {
 		log.Fatal(err)
 	}
 	defer r.Close()
-	sessions := r.MiddlewareWith(dbrouter.MiddlewareOptions{
-		Secure: func(req *http.Request) bool { return req.TLS != nil },
-	})
+	sessions := r.MiddlewareWith(dbrouter.MiddlewareOptions{CookieDomain: "example.com"})
 	handler := sessions(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if _, err := r.DB().ExecContext(req.Context(), "INSERT INTO posts VALUES ('hello')"); err != nil {
 			http.Error(w, "not now", http.StatusServiceUnavailable)
@@ -138,7 +136,7 @@ func ExampleRouter_MiddlewareWith() {
 	response := httptest.NewRecorder()
 	handler.ServeHTTP(response, httptest.NewRequest("POST", "/posts", nil))
 	for _, c := range response.Result().Cookies() {
-		fmt.Println(c.Name, c.Secure)
+		fmt.Println(c.Name, c.Domain)
 	}
-	// Output: dbrouter_token false
+	// Output: dbrouter_token example.com
 }

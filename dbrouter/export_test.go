@@ -82,22 +82,6 @@ func (r *Router) CallsInFlight() (n int) {
 	return n
 }
 
-// WriteMarks returns functions that record a write and wait for the position after all writes.
-// probed is called for each probe.
-func WriteMarks(probed func()) (note func(), await func(context.Context) error) {
-	w, master := &writeLog{}, &source{}
-	probe := func(s *source) *sharedProbe {
-		return s.probes.join(true, func(fn func()) bool { go fn(); return true }, func() (*probeResult, error) {
-			probed()
-			return &probeResult{minPos: At(1, 1)}, nil
-		})
-	}
-	return w.note, func(ctx context.Context) error {
-		_, err := w.await(ctx, master, w.count.Load(), probe)
-		return err
-	}
-}
-
 // RestoreTimeouts undoes stretch.Timeouts for source i, which must still respond. It returns when
 // no probe with a stretched timeout is in flight there.
 func (r *Router) RestoreTimeouts(t *testing.T, i int) {
@@ -121,6 +105,3 @@ func (r *Router) WithProbeConn(ctx context.Context, fn func(driver.Conn)) error 
 	s := r.top.Load().sources()[1]
 	return s.withConn(ctx, s.probePool, timing.Timeout, func(c driver.Conn) error { fn(c); return nil })
 }
-
-// ForgetWrites makes a router that has just been opened count no write.
-func (r *Router) ForgetWrites() { r.writes.count.Store(0) }

@@ -39,7 +39,7 @@ import (
 //     failure of its statement cannot.
 //   - Each change of state or weight is followed by publishHealth, since calls read the topology.
 //   - Calls for the master go there in any state. If it is down or read-only, discovery starts;
-//     see discovery.go.
+//     see discovery.go. Reads that only prefer it move to a replica; see read_master.go.
 
 const (
 	probeTimeout     = 500 * time.Millisecond
@@ -226,8 +226,8 @@ func (r *Router) reportFailure(s *source, err error) {
 }
 
 // markDown takes a source out of rotation because of err. If hung is true, it also cancels the
-// reads in flight on a replica, so that they are retried elsewhere. For the master, it starts
-// discovery.
+// reads in flight that another source can serve, so that they are retried there. For the master, it
+// starts discovery.
 func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 	s.mu.Lock()
 	was := s.healthy
@@ -246,6 +246,8 @@ func (r *Router) markDown(t *topology, s *source, err error, hung bool) {
 
 	if hung && s.role != roleMaster {
 		s.inFlight.CancelBusy()
+	} else if hung && !s.retired.Load() {
+		r.masterReads.interrupt()
 	}
 	if changed || lags {
 		r.publishHealth(s)

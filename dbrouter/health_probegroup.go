@@ -86,16 +86,6 @@ func (p *sharedProbe) wait(ctx context.Context) (*probeResult, error) {
 	}
 }
 
-// withoutPosition reports whether the probe has ended without finding the server's position.
-func (p *sharedProbe) withoutPosition() bool {
-	select {
-	case <-p.done:
-		return p.err != nil || p.result.minPos == nil
-	default:
-		return false
-	}
-}
-
 // freshProbe returns a probe of s that is sent after the call. Use it for an upper bound on the
 // server's position.
 func (r *Router) freshProbe(s *source) *sharedProbe { return r.joinProbe(s, true) }

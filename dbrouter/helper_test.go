@@ -44,11 +44,6 @@ func openWithTimeouts(t *testing.T, cfg dbrouter.Config) *dbrouter.Router {
 	r, err := dbrouter.Open(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
-	if len(cfg.DataSourceReplicas) == 1 && cfg.DataSourceReplicas[0] == standIn(cfg.DataSource)[0] {
-		// The router has inherited the writes of other tests on the shared server. Router.DB would
-		// read from the master whenever a probe of the stand-in is slow.
-		r.ForgetWrites()
-	}
 	return r
 }
 

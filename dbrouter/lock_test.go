@@ -18,12 +18,13 @@ func TestLocksAreRefusedOnReplicas(t *testing.T) {
 	t.Parallel()
 	engines(t, false, func(t *testing.T, e engine) {
 		r, ctx := e.withReplica(t), t.Context()
+		session, _ := dbrouter.WithSession(ctx)
 		readOnly := &sql.TxOptions{ReadOnly: true}
 		locks := strings.Split(e.pick(
 			"SELECT pg_try_advisory_xact_lock(7);SELECT pg_advisory_lock_shared(7);LOCK t IN ROW EXCLUSIVE MODE",
 			"SELECT GET_LOCK(DATABASE(), 0);SELECT v FROM t LOCK IN SHARE MODE;LOCK TABLES t READ"), ";")
 		for name, begin := range map[string]func() (*sql.Tx, error){
-			"DB":        func() (*sql.Tx, error) { return r.DB().BeginTx(ctx, readOnly) },
+			"DB":        func() (*sql.Tx, error) { return r.DB().BeginTx(session, readOnly) },
 			"Search.DB": r.Search().DB().Begin,
 			"BeginReadx": func() (*sql.Tx, error) {
 				tx, err := r.Replica().BeginReadx(ctx)

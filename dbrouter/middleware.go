@@ -58,9 +58,6 @@ type MiddlewareOptions struct {
 	CookieMaxAge time.Duration
 	// SameSite is http.SameSiteLaxMode by default.
 	SameSite http.SameSite
-	// Secure reports whether the cookies of a response are restricted to HTTPS. If it is nil, they
-	// always are. To serve plain HTTP, return false, or r.TLS != nil.
-	Secure func(r *http.Request) bool
 
 	// WritesOnly gives a token only to requests that have called the master, and only while the
 	// router has replicas. Other responses then cost no query and set no cookie, so they can be
@@ -75,10 +72,10 @@ type MiddlewareOptions struct {
 }
 
 // Middleware runs each request in a session that continues the client's previous one, on any node.
-// Browsers carry the token in cookies (Secure, HttpOnly, SameSite=Lax). Other clients send back the
-// TokenHeader of the last response that had one; after concurrent requests, they send one such
-// header for each. The token is created when the response header is written, so it excludes later
-// writes. A request that uses no database gets no token.
+// Browsers carry the token in cookies (HttpOnly, SameSite=Lax, and Secure if the request has used
+// HTTPS). Other clients send back the TokenHeader of the last response that had one; after
+// concurrent requests, they send one such header for each. The token is created when the response
+// header is written, so it excludes later writes. A request that uses no database gets no token.
 //
 // Middleware panics if Config.TokenKey is empty, because clients could then forge tokens.
 func (r *Router) Middleware(next http.Handler) http.Handler {
@@ -242,11 +239,37 @@ func (w *tokenWriter) setCookie(name, value string, maxAge int) {
 		Path:     o.CookiePath,
 		Domain:   o.CookieDomain,
 		MaxAge:   maxAge,
-		Secure:   o.Secure == nil || o.Secure(w.req),
+		Secure:   o.requiresSecure() || usedHTTPS(w.req),
 		HttpOnly: true,
 		SameSite: o.SameSite,
 	}
 	w.Header()["Set-Cookie"] = append([]string{c.String()}, w.Header()["Set-Cookie"]...)
+}
+
+// requiresSecure reports whether browsers accept the cookies only with the attribute Secure.
+func (o *MiddlewareOptions) requiresSecure() bool {
+	name := strings.ToLower(o.CookieName)
+	hasPrefix := strings.HasPrefix(name, "__secure-") || strings.HasPrefix(name, "__host-")
+	return hasPrefix || o.SameSite == http.SameSiteNoneMode
+}
+
+// usedHTTPS reports whether the client is known to have sent req over HTTPS. Otherwise its browser
+// might drop a Secure cookie, and the client would miss its own writes. A token grants no access,
+// so a forged header harms only its sender.
+func usedHTTPS(req *http.Request) bool {
+	// Each proxy appends to these headers, so the first entry describes the client's connection.
+	firstEntry := func(header string) string {
+		entry, _, _ := strings.Cut(req.Header.Get(header), ",")
+		return strings.ToLower(strings.TrimSpace(entry))
+	}
+
+	if proto := firstEntry("X-Forwarded-Proto"); proto != "" {
+		return proto == "https"
+	}
+	if _, proto, ok := strings.Cut(firstEntry("Forwarded"), "proto="); ok {
+		return strings.HasPrefix(strings.TrimPrefix(proto, `"`), "https")
+	}
+	return req.TLS != nil
 }
 
 // includeOverlapping makes the next token of a session that has used the master include all that

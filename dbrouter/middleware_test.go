@@ -186,11 +186,54 @@ func TestDamagedCookiesAreReplaced(t *testing.T) {
 	})
 }
 
+func TestSessionOverPlainHTTP(t *testing.T) {
+	fake(t, 1, withTokenKey, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		c.Server(1).PauseReplay()
+		client := newCookieClient("http")
+		client.do(r.Middleware, func(ctx context.Context) { require.NoError(t, write(ctx, r)) })
+		client.do(r.Middleware, func(ctx context.Context) {
+			require.Equal(t, served{0, 1}, readThrough(ctx, t, r.DB(), "SELECT 1"))
+		})
+	})
+}
+
+func TestCookieIsSecureOnlyWhereBrowsersKeepIt(t *testing.T) {
+	fake(t, 1, withTokenKey, func(t *testing.T, _ *dbroutertest.Cluster, r *dbrouter.Router) {
+		writes := http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) { r.MarkWritten(req.Context()) })
+		for _, x := range []struct {
+			scheme, header, value string
+			opts                  dbrouter.MiddlewareOptions
+			secure                bool
+		}{
+			{scheme: "http"},
+			{scheme: "https", secure: true},
+			{scheme: "http", header: "X-Forwarded-Proto", value: "HTTPS, http", secure: true},
+			{scheme: "https", header: "X-Forwarded-Proto", value: "http"},
+			{scheme: "http", header: "Forwarded", value: `for=192.0.2.1;proto="https";by=lb`, secure: true},
+			{scheme: "https", header: "Forwarded", value: "proto=http, proto=https"},
+			{scheme: "https", header: "Forwarded", value: "for=192.0.2.1", secure: true},
+			{scheme: "http", opts: dbrouter.MiddlewareOptions{SameSite: http.SameSiteNoneMode}, secure: true},
+			{scheme: "http", opts: dbrouter.MiddlewareOptions{CookieName: "__Host-db"}, secure: true},
+			{scheme: "http", opts: dbrouter.MiddlewareOptions{CookieName: "__Secure-db"}, secure: true},
+			{scheme: "http", opts: dbrouter.MiddlewareOptions{CookieName: "__db"}},
+		} {
+			req := httptest.NewRequest("POST", x.scheme+"://example.com/", nil)
+			req.Header.Set(x.header, x.value)
+			w := httptest.NewRecorder()
+			r.MiddlewareWith(x.opts)(writes).ServeHTTP(w, req)
+
+			require.NotEmpty(t, w.Result().Cookies())
+			for _, cookie := range w.Result().Cookies() {
+				require.Equal(t, x.secure, cookie.Secure, "%+v", x)
+			}
+		}
+	})
+}
+
 func TestMiddlewareOptions(t *testing.T) {
 	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
 		opts := dbrouter.MiddlewareOptions{CookieName: "db", CookiePath: "/api/", CookieDomain: "example.com",
-			CookieMaxAge: time.Minute, SameSite: http.SameSiteStrictMode, WritesOnly: true,
-			Secure: func(r *http.Request) bool { return r.TLS != nil }}
+			CookieMaxAge: time.Minute, SameSite: http.SameSiteStrictMode, WritesOnly: true}
 		require.Panics(t, func() { r.MiddlewareWith(opts) }, "there is no key")
 		opts.AllowUnsigned = true
 		middleware, client := r.MiddlewareWith(opts), newCookieClient("http")

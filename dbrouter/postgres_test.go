@@ -25,6 +25,7 @@ func testPostgresFeatures(t *testing.T, c *lab.PostgresCluster) {
 
 	t.Run("local settings keep the connection", func(t *testing.T) {
 		db := open(t, config(c, "pgx")).DB()
+		ctx, _ := dbrouter.WithSession(ctx)
 		backend := func(query string, args ...any) (pid int) {
 			tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 			require.NoError(t, err)
@@ -81,7 +82,8 @@ func testPostgresFeatures(t *testing.T, c *lab.PostgresCluster) {
 		defer admin.Close()
 		done := make(chan error, 1)
 		go func() {
-			done <- r.DB().QueryRow("SELECT 1 FROM pg_sleep(CASE WHEN pg_is_in_recovery() THEN 20 ELSE 0 END)").Scan(new(int))
+			ctx, _ := dbrouter.WithSession(ctx)
+			done <- r.DB().QueryRowContext(ctx, "SELECT 1 FROM pg_sleep(CASE WHEN pg_is_in_recovery() THEN 20 ELSE 0 END)").Scan(new(int))
 		}()
 		timing.Eventually(t, func() bool {
 			var n int

@@ -26,25 +26,17 @@ type readCall struct {
 	hung        bool          // the router canceled the last attempt, so its error says nothing
 	extra       bool          // the call is counted in Router.extraReads
 	began       time.Time
-
-	automatic bool        // the read comes from Router.DB, so the program has not asked for a Reader
-	ownWrites bool        // the read must see the router's writes; see read_ownwrites.go
-	need      requirement // what that takes of the replica s; zero if nothing
 }
 
 // begin starts a read and chooses its source. This is the hot path: in the usual case it uses the
 // rotation that the monitors have prepared, without a lock or an allocation.
 func (rd *Reader) begin(ctx context.Context, query string) readCall {
 	c := readCall{rd: rd}
-	c.start(ctx, query)
-	return c
-}
-
-func (c *readCall) start(ctx context.Context, query string) {
 	c.choose(ctx, query)
 	if c.t.timed {
 		c.began = time.Now()
 	}
+	return c
 }
 
 // choose sets the source of the first attempt, or refuses the call.
@@ -56,9 +48,6 @@ func (c *readCall) choose(ctx context.Context, query string) {
 		c.s = cmp.Or(c.alternative(ctx, c.t), c.t.master)
 	}
 
-	if c.ownWrites {
-		c.requireOwnWrites(ctx)
-	}
 	if c.rd.noMaster && c.s.role == roleMaster && c.refusal != ErrLagging {
 		c.refusal = c.t.noReplica()
 	}
@@ -126,24 +115,10 @@ func (c *readCall) chooseByContext(ctx context.Context, rt *route, query string)
 		c.toMaster()
 	case rt.stale > 0:
 		c.s = c.rd.chooseStale(ctx, c.t, rt.stale, nil)
-	case rt.prefersMaster && c.automatic && c.t.hasReplicas() && c.masterAvailable(ctx):
-		c.s = c.t.read
 	case c.tr != nil:
 		c.s = c.tr.choose(ctx, c.rd, c.t, nil)
 	}
 	return c.s != nil
-}
-
-// masterAvailable probes the master, so that a read that only prefers it does not fail in the moment
-// before the monitor notices an outage. A master that is merely slow counts as available.
-func (c *readCall) masterAvailable(ctx context.Context) bool {
-	for try := 0; try <= probeConns && c.t.master.inRotation(); try++ { // each old connection may fail once
-		_, err := c.rd.r.recentProbe(c.t.master).wait(ctx)
-		if err == nil || errors.Is(err, context.DeadlineExceeded) || c.t.classify(err) != FaultConnection {
-			return c.t.master.inRotation()
-		}
-	}
-	return false
 }
 
 // chooseWhenLagging applies LaggingMaster or LaggingError when every available replica exceeds
@@ -303,7 +278,6 @@ func (c *readCall) move(ctx context.Context, fault Fault, free bool, err error) 
 	r.readsMoved.Add(1)
 	c.t = t
 	c.s = other
-	c.requireOwnWrites(ctx)
 	c.s.counts.moved.Add(1)
 	return true
 }

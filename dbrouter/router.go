@@ -23,8 +23,7 @@ type Router struct {
 
 	classes                   sqlscan.Cache
 	history                   history
-	writes                    writeLog
-	marking                   sync.Once // starts markWrites
+	masterReads               masterReads
 	budget                    retryBudget
 	receipts                  receiptPool
 	clusterID                 atomic.Uint32 // identifies the database cluster in tokens
@@ -70,13 +69,12 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 	r.reports.r = r
 	r.reports.search = true
 	r.reports.noMaster = true
-	r.writes.wake = make(chan struct{}, 1)
+	r.masterReads.interrupt() // creates the first masterLoss
 
 	r.top.Store(t)
 	r.assessAll(ctx, t)
 	r.install(t.withRotation())
 	r.warnAboutLibPQ(t)
-	r.inheritWrites()
 
 	if !t.master.inRotation() {
 		r.startDiscovery()
@@ -270,7 +268,6 @@ func (r *Router) Close() error {
 		return nil
 	}
 
-	openRouters.Delete(r)
 	var errs []error
 	for _, s := range t.sources() {
 		errs = append(errs, s.close())

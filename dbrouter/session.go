@@ -75,9 +75,8 @@ func (r *Router) classOf(ctx context.Context, query string) sqlscan.Class {
 }
 
 // Stale returns a context whose reads accept data up to d old, regardless of MaxLag and of the
-// session's or the router's own writes. A replica serves them if it is known to have everything
-// that the master had d ago; otherwise the master does. A d that is not positive counts as one
-// nanosecond.
+// session's own writes. A replica serves them if it is known to have everything that the master had
+// d ago; otherwise the master does. A d that is not positive counts as one nanosecond.
 func Stale(ctx context.Context, d time.Duration) context.Context {
 	return withRoute(ctx, func(rt *route) { rt.stale = max(d, 1) })
 }

@@ -115,8 +115,7 @@ type connGuard struct {
 	server    string // empty if unknown, as it always is behind a pooler
 	session   uint64 // zero if unknown, likewise
 	connected time.Time
-	need      requirement // set while a read that must see the router's writes holds the connection
-	querying  bool        // the guard's own query is in flight
+	querying  bool // the guard's own query is in flight
 }
 
 // connected identifies the server behind a new pooled connection.
@@ -154,17 +153,12 @@ func (g *connGuard) Admit(ctx context.Context) error {
 	rt := routeOf(ctx)
 	r := g.s.router.Load()
 	routeRequiresData := rt != nil && (rt.session != nil || rt.stale != 0)
-	if r == nil || (g.need.asOf == 0 && !routeRequiresData) {
+	if r == nil || !routeRequiresData {
 		return nil
 	}
 
 	g.querying = true
 	defer func() { g.querying = false }()
-	if g.need.asOf != 0 {
-		_, err := g.verify(ctx, r, g.need, nil)
-		return err
-	}
-
 	if rt.stale > 0 {
 		_, err := g.verify(ctx, r, r.staleRequirement(ctx, r.top.Load(), rt.stale), nil)
 		return err

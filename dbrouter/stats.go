@@ -17,11 +17,15 @@ type Stats struct {
 	ReadsMoved    uint64        // reads retried on another source
 	ReadsToMaster uint64        // statements that Readers sent to the master to write or lock
 	ReadsExtra    int           // reads in flight on the master because all replicas lag
-	OwnWaited     uint64        // reads of own writes that had to query or wait for a replica
-	OwnOnMaster   uint64        // reads of own writes on the master because no replica had caught up
+	OwnWaited     uint64        // reads of sessions that had to query or wait for a replica
+	OwnOnMaster   uint64        // reads of sessions on the master because no replica had caught up
 	MasterSought  time.Time     // when the current search for a master began, or zero
 	DrainingPools int           // replaced pools that are still open or in use
 	DrainingConns int           // connections in use in those pools
+
+	// ReadsWithoutSession counts the reads and read-only transactions of Router.DB that were meant
+	// for the master only because their context had no session.
+	ReadsWithoutSession uint64
 }
 
 // SourceStats is the state of one data source.
@@ -56,6 +60,8 @@ func (r *Router) Stats() Stats {
 		ReadsExtra:    int(r.extraReads.Load()),
 		OwnWaited:     r.sessionReads.waited.Load(),
 		OwnOnMaster:   r.sessionReads.master.Load(),
+
+		ReadsWithoutSession: r.masterReads.withoutSession.Load(),
 	}
 
 	r.mu.Lock()

@@ -115,7 +115,7 @@ func TestWorkerReadsFromNoReplicaThatIsBehindItsClaim(t *testing.T) {
 	run(t, app, nil, noDelay)
 	timing.Eventually(t, func() bool {
 		var onReplica bool
-		err := router.DB().QueryRowContext(dbrouter.ReplicaSafe(ctx), `SELECT pg_is_in_recovery()`).Scan(&onReplica)
+		err := router.Replica().QueryRowContext(ctx, `SELECT pg_is_in_recovery()`).Scan(&onReplica)
 		return err == nil && onReplica
 	}, "the replica serves reads")
 

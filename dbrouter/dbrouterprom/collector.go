@@ -29,6 +29,7 @@ func metrics(t *prom.Table, s dbrouter.Stats) {
 	t.Counter("replacements_total", "Times that pools were replaced: by Reconfigure, by Recycle, or because the master moved.", float64(s.Generation))
 	t.Counter("reads_moved_total", "Reads that were retried on another data source. It is constant in a healthy system.", float64(s.ReadsMoved))
 	t.Counter("reads_to_master_total", "Statements given to a Reader that write or lock, and ran on the master.", float64(s.ReadsToMaster))
+	t.Counter("reads_without_session_total", "Reads of Router.DB that were meant for the master only because they had no session.", float64(s.ReadsWithoutSession))
 	t.Gauge("extra_reads", "Reads in flight on the master because every replica exceeds MaxLag.", float64(s.ReadsExtra))
 	t.Counter("own_reads_waited_total", "Session reads that had to query or wait for a replica.", float64(s.OwnWaited))
 	t.Counter("own_reads_on_master_total", "Session reads that the master served because no replica had caught up.", float64(s.OwnOnMaster))

@@ -49,7 +49,7 @@ type fixed dbrouter.Stats
 func (f fixed) Stats() dbrouter.Stats { return dbrouter.Stats(f) }
 
 func TestMetrics(t *testing.T) {
-	r := registry(t, fixed{Generation: 3, ReadsMoved: 5, MasterSought: time.Unix(1000, 5e8), Sources: []dbrouter.SourceStats{
+	r := registry(t, fixed{Generation: 3, ReadsMoved: 5, ReadsWithoutSession: 9, MasterSought: time.Unix(1000, 5e8), Sources: []dbrouter.SourceStats{
 		{Role: "master", Server: "db0:5432/app", Healthy: true, Lag: -1, LagTime: -1, Share: 8, Pool: sql.DBStats{InUse: 2, Idle: 1}},
 		{Role: "replica", Server: "db1:5432/app", Healthy: true, Lag: 64, LagTime: 1500 * time.Millisecond, Share: 2, Failed: 7},
 		{Role: "replica", Server: "db1:5432/app"},
@@ -58,6 +58,9 @@ func TestMetrics(t *testing.T) {
 # HELP nines_dbrouter_master_sought_timestamp_seconds Unix time at which the current search for a master began, or 0 if there is a master.
 # TYPE nines_dbrouter_master_sought_timestamp_seconds gauge
 nines_dbrouter_master_sought_timestamp_seconds{database="main"} 1000.5
+# HELP nines_dbrouter_reads_without_session_total Reads of Router.DB that were meant for the master only because they had no session.
+# TYPE nines_dbrouter_reads_without_session_total counter
+nines_dbrouter_reads_without_session_total{database="main"} 9
 # HELP nines_dbrouter_ready 1 while the master responded to its last probe and accepts writes.
 # TYPE nines_dbrouter_ready gauge
 nines_dbrouter_ready{database="main"} 0
@@ -77,7 +80,8 @@ nines_dbrouter_pool_connections{database="main",role="master",source="db0:5432/a
 nines_dbrouter_pool_connections{database="main",role="master",source="db0:5432/app",state="in use"} 2
 nines_dbrouter_pool_connections{database="main",role="replica",source="db1:5432/app",state="idle"} 0
 nines_dbrouter_pool_connections{database="main",role="replica",source="db1:5432/app",state="in use"} 0
-`), "nines_dbrouter_master_sought_timestamp_seconds", "nines_dbrouter_ready", "nines_dbrouter_replacements_total", "nines_dbrouter_source_lag_seconds",
+`), "nines_dbrouter_master_sought_timestamp_seconds", "nines_dbrouter_reads_without_session_total",
+		"nines_dbrouter_ready", "nines_dbrouter_replacements_total", "nines_dbrouter_source_lag_seconds",
 		"nines_dbrouter_source_share_ratio", "nines_dbrouter_pool_connections"))
 	require.PanicsWithValue(t, "dbrouterprom: NewCollector of a nil Source", func() { dbrouterprom.NewCollector(nil, nil) })
 }

@@ -25,7 +25,6 @@ func (s *API) newSessions() func(http.Handler) http.Handler {
 	return s.DB.MiddlewareWith(dbrouter.MiddlewareOptions{
 		CookiePath:    "/api/",
 		CookieMaxAge:  readTokenTTL,
-		Secure:        s.secureCookies,
 		WritesOnly:    true,
 		AllowUnsigned: true,
 	})

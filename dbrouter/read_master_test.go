@@ -3,10 +3,8 @@ package dbrouter_test
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/jmoiron/sqlx"
@@ -26,89 +24,39 @@ func readThrough(ctx context.Context, t *testing.T, db *sql.DB, query string) (s
 	return s
 }
 
-// Router.DB sees a write that was made in any way, and returns to a replica that has it.
-func testOwnWrites(t *testing.T, s *setup) {
-	s.Exec(0, "CREATE TABLE mine (n int)")
+// Router.DB sees the write of another node, in whatever way it reads.
+func testReadsWithoutSession(t *testing.T, s *setup) {
+	s.Exec(0, "CREATE TABLE theirs (n int)")
 	s.Replayed()
-	cfg := s.config()
-	cfg.DataSourceReplicas = cfg.DataSourceReplicas[:rounds(1, s.Len()-1)]
-	r, ctx := open(t, cfg), t.Context()
-	db := r.DB()
-	const add = "INSERT INTO mine VALUES (1)"
-	inTx := func(tx *sql.Tx, err error) error {
+	r := open(t, s.config())
+	for i := 1; i < s.Len(); i++ {
+		s.PauseReplay(i)
+		defer s.ResumeReplay(i)
+	}
+	s.Exec(0, "INSERT INTO theirs VALUES (1)")
+
+	const query = "SELECT n FROM theirs"
+	ctx := t.Context()
+	require.NoError(t, r.DB().QueryRow(query).Scan(new(int)))
+	require.NoError(t, r.DB().QueryRowContext(dbrouter.ReplicaSafe(ctx), query).Scan(new(int)))
+
+	tx, err := r.DB().BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	require.NoError(t, err)
+	require.NoError(t, tx.QueryRow(query).Scan(new(int)))
+	require.NoError(t, tx.Commit())
+
+	conn, err := r.DB().Conn(ctx)
+	require.NoError(t, err)
+	require.NoError(t, conn.QueryRowContext(ctx, query).Scan(new(int)))
+	require.NoError(t, conn.Close())
+	require.EqualValues(t, 4, r.Stats().ReadsWithoutSession)
+
+	if !s.pooler { // It keeps a client on one server session only within a transaction.
+		st, err := r.DB().Prepare(query)
 		require.NoError(t, err)
-		_, err = tx.Exec(add)
-		require.NoError(t, err)
-		return tx.Commit()
-	}
-	writes := map[string]func() error{
-		"Exec":           func() error { _, err := db.Exec(add); return err },
-		"Master.Exec":    func() error { _, err := r.Master().ExecContext(ctx, add); return err },
-		"transaction":    func() error { return inTx(db.Begin()) },
-		"Master.BeginTx": func() error { return inTx(r.Master().BeginTx(ctx, nil)) },
-		"RunTx": func() error {
-			return r.RunTx(ctx, nil, func(tx *sqlx.Tx) error { _, err := tx.Exec(add); return err })
-		},
-		"session": func() error {
-			ctx, _ := dbrouter.WithSession(ctx)
-			_, err := db.ExecContext(ctx, add)
-			return err
-		},
-		"prepared": func() error {
-			st, err := db.Prepare(add)
-			require.NoError(t, err)
-			defer st.Close()
-			_, err = st.Exec()
-			return err
-		},
-		"query": func() error {
-			rows, err := r.Replica().QueryContext(ctx, add)
-			require.NoError(t, err)
-			return rows.Close()
-		},
-		"Raw": func() error {
-			conn, err := r.Master().Conn(ctx)
-			require.NoError(t, err)
-			t.Cleanup(func() { conn.Close() })
-			return dbrouter.Raw(ctx, conn, func(c any) error {
-				_, err := c.(driver.ExecerContext).ExecContext(ctx, add, nil)
-				return err
-			})
-		},
-	}
-	if s.pooler { // It keeps a client on one server session only within a transaction.
-		writes["prepared"] = func() error {
-			return r.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
-				st, err := tx.Prepare(add)
-				require.NoError(t, err)
-				defer st.Close()
-				_, err = st.Exec()
-				return err
-			})
-		}
-	}
-	count := func() (n, server int) {
-		require.NoError(t, db.QueryRow("SELECT count(*), "+s.port+" FROM mine").Scan(&n, &server))
-		return n, s.at(server)
-	}
-	replay := func(set func(int)) {
-		for i := range cfg.DataSourceReplicas {
-			set(i + 1)
-		}
-	}
-	want := 0
-	for name, write := range writes {
-		replay(s.PauseReplay)
-		require.NoError(t, write(), name)
-		want++
-		n, _ := count()
-		replay(s.ResumeReplay)
-		require.Equal(t, want, n, name)
-		timing.Eventually(t, func() bool {
-			n, server := count()
-			require.Equal(t, want, n, name)
-			return server > 0
-		}, "a replica serves reads again")
+		defer st.Close()
+		require.NoError(t, st.QueryRow().Scan(new(int)))
+		require.EqualValues(t, 5, r.Stats().ReadsWithoutSession)
 	}
 }
 
@@ -134,37 +82,103 @@ func testOwnWritesWithoutMaster(t *testing.T, s *setup) {
 	}
 }
 
-func TestOwnWritesFromBeforeTheFirstReplica(t *testing.T) {
-	fake(t, 1, func(cfg *dbrouter.Config) { cfg.DataSourceReplicas = nil }, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-		c.Server(1).PauseReplay()
-		require.NoError(t, write(t.Context(), r))
-		cfg := c.Config()
-		cfg.Logger = quiet()
-		require.NoError(t, r.Reconfigure(t.Context(), cfg))
-		require.Equal(t, served{0, 1}, readThrough(t.Context(), t, r.DB(), "SELECT 1"))
+func TestOnlyReadsWithoutASessionUseTheMaster(t *testing.T) {
+	const master, replica, search = 0, 1, 2
+	withSearch := func(cfg *dbrouter.Config) {
+		cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas[1:]
+		cfg.DataSourceReplicas = cfg.DataSourceReplicas[:1]
+	}
+	fake(t, 2, withSearch, func(t *testing.T, _ *dbroutertest.Cluster, r *dbrouter.Router) {
+		ctx := t.Context()
+		session, _ := dbrouter.WithSession(ctx)
+		for name, x := range map[string]struct {
+			db      *sql.DB
+			ctx     context.Context
+			server  int
+			counted uint64
+		}{
+			"no session":  {r.DB(), ctx, master, 1},
+			"ReplicaSafe": {r.DB(), dbrouter.ReplicaSafe(ctx), master, 1},
+			"UseMaster":   {r.DB(), dbrouter.UseMaster(ctx), master, 0},
+			"a cache":     {r.DB(), connbudget.PreferMaster(session), master, 0},
+			"Master":      {r.Master().DB(), ctx, master, 0},
+			"session":     {r.DB(), session, replica, 0},
+			"Stale":       {r.DB(), dbrouter.Stale(ctx, time.Minute), replica, 0},
+			"UseSearch":   {r.DB(), dbrouter.UseSearch(ctx), search, 0},
+			"Replica":     {r.Replica().DB(), ctx, replica, 0},
+			"Search":      {r.Search().DB(), ctx, search, 0},
+		} {
+			before := r.Stats().ReadsWithoutSession
+			assert.Equal(t, x.server, readThrough(x.ctx, t, x.db, "SELECT 1").Server, name)
+			assert.Equal(t, x.counted, r.Stats().ReadsWithoutSession-before, name)
+		}
 	})
 }
 
-func TestOwnWritesApplyOnlyToRouterDB(t *testing.T) {
-	fake(t, 2, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-		ctx := t.Context()
-		c.Server(1).PauseReplay()
-		require.NoError(t, write(ctx, r))
-		for range 4 {
-			require.Equal(t, served{2, 1}, readThrough(ctx, t, r.DB(), "SELECT 1"))
-		}
-		c.Server(2).Kill()
-		require.Equal(t, served{0, 1}, readThrough(ctx, t, r.DB(), "SELECT 1"), "a retry keeps the requirement")
-		require.Equal(t, served{0, 1}, readThrough(dbrouter.UseSearch(ctx), t, r.DB(), "SELECT 1"))
-		began := time.Now()
-		require.Equal(t, served{0, 1}, readThrough(ctx, t, r.DB(), "SELECT 1"))
-		require.Zero(t, time.Since(began), "a replica that is known to be behind is not waited for")
+// No read fails when the master freezes or dies, not even one that is in flight. Reads return to
+// the master as soon as it is back, since other nodes write there at once.
+func TestReadsWithoutASessionGoOnWhileTheMasterIsDown(t *testing.T) {
+	for name, x := range map[string]struct {
+		fail, recover func(*dbroutertest.Server)
+		masterWait    time.Duration
+		within        time.Duration
+	}{
+		"dead":                {(*dbroutertest.Server).Kill, (*dbroutertest.Server).Start, 0, 50 * time.Millisecond},
+		"dead, no MasterWait": {(*dbroutertest.Server).Kill, (*dbroutertest.Server).Start, -1, 50 * time.Millisecond},
+		"frozen":              {(*dbroutertest.Server).Hang, (*dbroutertest.Server).Resume, 0, 4 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			change := func(cfg *dbrouter.Config) { cfg.MasterWait = x.masterWait }
+			fake(t, 1, change, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+				ctx := t.Context()
+				require.Zero(t, readThrough(ctx, t, r.DB(), "SELECT 1").Server)
+				require.NoError(t, write(ctx, r))
+				x.fail(c.Server(0))
 
-		session, _ := dbrouter.WithSession(ctx)
-		require.Equal(t, served{1, 0}, readThrough(session, t, r.DB(), "SELECT 1"))
-		require.Equal(t, served{1, 0}, readThrough(dbrouter.Stale(ctx, time.Minute), t, r.DB(), "SELECT 1"))
-		require.Equal(t, served{1, 0}, readThrough(ctx, t, r.Replica().DB(), "SELECT 1"))
-		require.Equal(t, served{1, 0}, readThrough(ctx, t, r.Search().DB(), "SELECT 1"))
+				began := time.Now()
+				together(func(worker int) {
+					if worker%2 == 0 {
+						assert.Equal(t, served{1, 1}, readThrough(ctx, t, r.DB(), "SELECT 1"))
+					} else if tx, err := r.DB().BeginTx(ctx, &sql.TxOptions{ReadOnly: true}); assert.NoError(t, err) {
+						assert.NoError(t, tx.QueryRow("SELECT 1").Scan(new(int), new(int)))
+						assert.NoError(t, tx.Commit())
+					}
+				})
+				require.LessOrEqual(t, time.Since(began), x.within)
+
+				time.Sleep(time.Minute)
+				began = time.Now()
+				dials := c.Server(0).Dials()
+				for range 100 {
+					require.Equal(t, served{1, 1}, readThrough(ctx, t, r.DB(), "SELECT 1"))
+				}
+				require.Zero(t, time.Since(began))
+				require.LessOrEqual(t, c.Server(0).Dials()-dials, 2, "reads leave the master alone")
+
+				c.Server(1).PauseReplay()
+				x.recover(c.Server(0))
+				require.NoError(t, write(ctx, r))
+				require.Equal(t, served{0, 2}, readThrough(ctx, t, r.DB(), "SELECT 1"))
+			})
+		})
+	}
+}
+
+// A replica may lack other nodes' writes, so it serves no such read while the master can.
+func TestReadsWithoutASessionStayOnAWorkingMaster(t *testing.T) {
+	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		calls := c.Server(1).Calls()
+		c.Server(0).Slow(20 * time.Second)
+		require.Zero(t, readThrough(t.Context(), t, r.DB(), "SELECT 1").Server)
+		c.Server(0).Slow(0)
+
+		c.Server(0).Kill()
+		c.Server(0).Start()
+		require.Zero(t, readThrough(t.Context(), t, r.DB(), "SELECT 1").Server, "only the connections were lost")
+
+		c.Server(0).Fail(&dbroutertest.Error{State: "42703", Message: "no such column"})
+		require.ErrorContains(t, r.DB().QueryRow("SELECT 1").Err(), "no such column")
+		require.Equal(t, calls, c.Server(1).Calls())
 	})
 }
 
@@ -176,45 +190,25 @@ func TestHousekeepingIsNoWriteOfTheProgram(t *testing.T) {
 		tx, err := r.Master().BeginTx(ctx, nil)
 		require.NoError(t, err)
 		require.NoError(t, tx.Commit())
+		c.Server(0).Kill()
 		require.Equal(t, served{1, 0}, readThrough(t.Context(), t, r.DB(), "SELECT 1"))
 	})
 }
 
-func TestNewRouterSeesTheWritesOfTheProcess(t *testing.T) {
-	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-		c.Server(1).PauseReplay()
-		require.NoError(t, write(t.Context(), r))
-		cfg := c.Config()
-		cfg.Logger = quiet()
-		second, err := dbrouter.Open(t.Context(), cfg)
-		require.NoError(t, err)
-		defer second.Close()
-		require.Equal(t, served{0, 1}, readThrough(t.Context(), t, second.DB(), "SELECT 1"))
-	})
-}
-
-func TestConcurrentReadsShareThePositionQuery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		release, probes := make(chan struct{}), 0
-		note, await := dbrouter.WriteMarks(func() { probes++; <-release })
-		for want := 1; want <= 2; want++ {
-			note()
-			go func() { time.Sleep(time.Second); release <- struct{}{} }()
-			together(func(int) { assert.NoError(t, await(t.Context())) })
-			require.Equal(t, want, probes)
-		}
-	})
-}
-
-// The loss of the master right after a write stops reads only if the replica is known to lack it.
+// The loss of the master after a write stops reads only if the replica is known to lack it.
 func TestOwnWritesWhileTheMasterIsDown(t *testing.T) {
-	for _, paused := range []bool{false, true} {
-		t.Run(fmt.Sprint("paused=", paused), func(t *testing.T) {
+	for _, x := range []struct {
+		paused bool
+		delay  time.Duration // within it, the monitor learns the position of the write
+	}{{false, 0}, {true, 0}, {false, 2 * time.Second}, {true, 2 * time.Second}} {
+		paused := x.paused
+		t.Run(fmt.Sprint(x), func(t *testing.T) {
 			fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
 				if paused {
 					c.Server(1).PauseReplay()
 				}
 				require.NoError(t, write(t.Context(), r))
+				time.Sleep(x.delay)
 				c.Server(0).Kill()
 				if paused {
 					require.Error(t, r.DB().QueryRow("SELECT 1").Err())
@@ -273,7 +267,8 @@ func TestOpenWithoutMaster(t *testing.T) {
 func TestDeclaredFunctionsRunOnReplicas(t *testing.T) {
 	functions := []string{"ST_Distance", "geo.area"}
 	fake(t, 1, func(cfg *dbrouter.Config) { cfg.ReplicaFunctions = functions }, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-		ctx, safe := t.Context(), dbrouter.ReplicaSafe(t.Context())
+		ctx := dbrouter.Stale(t.Context(), time.Minute)
+		safe := dbrouter.ReplicaSafe(ctx)
 		for query, want := range map[string][2]int{ // the server without and with ReplicaSafe
 			"SELECT st_distance(a, b)":              {1, 1},
 			`SELECT public."st_distance"(a, b)`:     {1, 1},

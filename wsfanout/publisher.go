@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
+	"github.com/nines-go/nines/wsfanout/internal/archive"
 	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -26,6 +27,8 @@ type publisher struct {
 	proto    *protocol
 	delivery *localConns
 	calls    sync.Pool // of *syncCall
+
+	observeDirect atomic.Pointer[func(topic string, at Position)] // see Hub.ObserveDirect
 }
 
 // A publishCall is one message that waits for its acknowledgement. Its shard's mutex guards it
@@ -36,6 +39,9 @@ type publishCall struct {
 	shard  *shard
 	handle home.Handle
 	result PublishResult
+
+	observe *func(topic string, at Position) // nil unless the message is direct and observed
+	topic   string                           // for observe
 }
 
 // A waiter waits for one or more publishCalls to end.
@@ -160,6 +166,11 @@ func (pb *publisher) submit(ctx context.Context, m home.Publish, c *publishCall)
 	}
 	pb.delivery.ThrottlePublisher(ctx, m.Topic)
 
+	if observe := pb.observeDirect.Load(); observe != nil && !m.Ephemeral && !archive.IsRelay(ctx) {
+		c.observe = observe
+		c.topic = m.Topic
+	}
+
 	s := pb.proto.shardOf(m.Topic)
 	for {
 		if ctx.Err() != nil { // The publishing connection may have been revoked during the wait.
@@ -258,6 +269,10 @@ func (s *shard) endLocked(c *publishCall, result PublishResult) {
 		close(s.windowOpen)
 		s.windowOpen = nil
 	}
+	if c.observe != nil {
+		(*c.observe)(c.topic, result.Position)
+	}
+
 	c.result = result
 	c.shard = nil
 	c.waiter.finish()

@@ -18,6 +18,7 @@ package outbox
 //     A listing is the query for a batch, and a page is the part of a batch that is read at once.
 //   - A backlog is more pending rows than fit a batch.
 //   - A fill is the messages that the table supplies for a client's gap.
+//   - A direct message is published without the outbox. A marker is a row that records its position.
 //
 // # Invariants
 //
@@ -51,6 +52,7 @@ package outbox
 //   - majority.go, watermark.go, scheduler.go, contest.go: the policies above.
 //   - aside.go: rows that cannot be published.
 //   - fill.go, fillbacklog.go: fills, and those of a topic that has pending rows.
+//   - direct.go: how a fill notices direct messages.
 //   - page.go, history.go: the pages of slow readers, and the clients' history.
 //   - share.go: one reading of the table for all clients with the same gap or page.
 //   - table.go, pending.go, schema.go: the statements, those for pending rows, and the migrations.

@@ -127,12 +127,15 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]r
 	}
 
 	// The clock is read after the rows, so that none can have expired unnoticed in between.
-	now, err := o.table.clock(ctx)
+	direct, now, err := o.table.hasMarker(ctx, gap, last)
 	if err != nil {
 		return nil, err
 	}
 	if tooMany {
 		return nil, errTooMany
+	}
+	if direct {
+		return nil, errDirect
 	}
 	if last.sentAt < now-o.cfg.Retention.Microseconds() {
 		return nil, unfilled("the gap is older than the retention")
@@ -143,7 +146,11 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]r
 		earlier := orderKnown && r.precedes(*last)
 		return earlier || r.at == last.at
 	}
-	return inLogOrder(slices.DeleteFunc(rows, received)), nil
+	rows = inLogOrder(slices.DeleteFunc(rows, received))
+
+	end := cursor.EndOf(ctx)
+	err = checkOffsets(gap, last, rows, wsfanout.Position{Epoch: end.Epoch.String(), Offset: end.Offset}, now)
+	return rows, err
 }
 
 // lastReceived returns the row of the client's last message. If the gap follows no message, it

@@ -42,6 +42,8 @@ func (o *Outbox) Run(ctx context.Context) error {
 	}
 	defer o.life.Finish()
 
+	direct := newDirectLog()
+	o.cfg.Hub.ObserveDirect(direct.note)
 	o.setRunning(true)
 
 	work, stop := context.WithCancel(ctx)
@@ -53,6 +55,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { o.poll(work) })
 	wg.Go(func() { o.upgrader.run(work) })
 	wg.Go(func() { o.recordRelayed(work) })
+	wg.Go(func() { o.markLoop(work, direct) })
 	wg.Go(func() { every(work, time.Second, o.watchRivals) })
 
 	sweeps := connbudget.Sweep(work)
@@ -78,6 +81,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.timeouts.stop)
 	defer cancel()
 	_ = o.record(last)
+	o.mark(last, direct)
 	return nil
 }
 

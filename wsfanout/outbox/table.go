@@ -424,13 +424,17 @@ func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool
 		return false, err
 	}
 
-	q = `DELETE FROM `
+	deleted, err := t.deleteSent(ctx, ids)
+	return len(ids) == batchSize && deleted != 0, err
+}
+
+// deleteSent deletes the sent rows that have one of the IDs. Its results are those of change.
+func (t table) deleteSent(ctx context.Context, ids []string) (int64, error) {
+	q := `DELETE FROM `
 	if t.dialect == dialect.MySQL {
 		q = `DELETE nines_outbox FROM ` // only this form takes an index hint
 	}
-	q += t.byID + ` WHERE sent_at>0 AND id IN (` + strings.Join(ids, ",") + `)`
-	deleted, err := t.change(ctx, q)
-	return len(ids) == batchSize && deleted != 0, err
+	return t.change(ctx, q+t.byID+` WHERE sent_at>0 AND id IN (`+strings.Join(ids, ",")+`)`)
 }
 
 // clock returns the database's time in Unix microseconds.

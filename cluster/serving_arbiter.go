@@ -47,6 +47,9 @@ func (a *arbiter) AddChecks(c serving.Checks) {
 // Single implements serving.Arbiter.
 func (a *arbiter) Single() bool { return a.cfg.Single }
 
+// ClusterName implements serving.Arbiter.
+func (a *arbiter) ClusterName() string { return a.cfg.ClusterName }
+
 // Unlink and Unlinked implement serving.Arbiter.
 func (a *arbiter) Unlink()        { a.unlinked = true }
 func (a *arbiter) Unlinked() bool { return a.unlinked }

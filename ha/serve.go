@@ -40,6 +40,9 @@ func (a *App) Serve(ctx context.Context, server *http.Server) error {
 // several servers, your own listeners or other timeouts. It does not handle signals. It returns nil
 // after a clean shutdown.
 //
+// Run returns an error if an application of another name is running on the same tables, unless one
+// of this name is too. On a new copy of such a database, it first waits for up to 70 s.
+//
 // Each server answers /livez and /readyz ahead of its handler; see [App.Health].
 //
 // If cfg.DrainDelay is 0, a node that has peers keeps accepting requests for 5 s after it has become
@@ -62,12 +65,15 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	defer a.endUse() // It can fail only to close a connection, which is no failure of the run.
 
 	// From here on, the App's parts and settings do not change.
-	if err := a.prepare(ctx); err != nil {
+	presence := a.newPresence()
+	if err := a.prepare(ctx, presence); err != nil {
 		if errors.Is(err, ctx.Err()) {
 			err = nil // a shutdown, like any later one
 		}
 		return errors.Join(err, a.release())
 	}
+	leave := presence.keep(ctx)
+	defer leave()
 
 	// The program closes a file store that it has passed to Files.
 	cfg.Parts = slices.DeleteFunc(slices.Clone(a.parts), func(p any) bool {
@@ -97,7 +103,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	defer stop()
 	watching.Go(func() { a.warnOfOvercommit(running) })
 	watching.Go(func() { poolwatch.Run(running, a.db, dialectOf(a.db), a.log) })
-	cfg.Parts = append(cfg.Parts, endOfWatch(stop))
+	cfg.Parts = append(cfg.Parts, endOfWatch(func() { stop(); leave() }))
 
 	if err := nines.Run(ctx, cfg); err != nil {
 		_ = a.release() // nothing was closed if cfg is invalid, or after a crash in a test
@@ -106,15 +112,15 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	return nil
 }
 
-// endOfWatch is the part that ends the watch of the pool. It is listed last, and so is closed
-// first. Otherwise the Close of a pgxpool among the parts would wait for the connections of the
-// watch.
+// endOfWatch is the part that ends the watch of the pool and the App's presence. It is listed last,
+// and so is closed first. Otherwise the Close of a pgxpool among the parts would wait for their
+// connections.
 type endOfWatch func()
 
 func (stop endOfWatch) Close() { stop() }
 
 // prepare does what must precede the first request.
-func (a *App) prepare(ctx context.Context) error {
+func (a *App) prepare(ctx context.Context, presence presence) error {
 	if err := errors.Join(a.errs...); err != nil {
 		return err
 	}
@@ -135,7 +141,7 @@ func (a *App) prepare(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
-	return nil
+	return presence.admit(ctx)
 }
 
 const drainDelay = 5 * time.Second

@@ -19,11 +19,11 @@ import (
 // fs.Sub(embedded, "migrations"). Files written for golang-migrate, goose, dbmate and sql-migrate
 // work too; their rollback files and sections never run.
 //
-// Migrate runs nothing if it cannot understand a pending file, if an applied file was edited, or if
-// another tool has applied a pending file (see Baseline). If a statement fails, the error names the
-// schema, the file and the statement, and the next call resumes with that statement's transaction.
-// That call first rebuilds the file's session state, such as settings and variables, or returns an
-// error with a remedy if it cannot. Session state ends with its file.
+// Migrate runs nothing if it cannot understand a pending file, if an applied file was edited or
+// renamed, or if another tool has applied a pending file (see Baseline). If a statement fails, the
+// error names the schema, the file and the statement, and the next call resumes with that
+// statement's transaction. That call first rebuilds the file's session state, such as settings and
+// variables, or returns an error with a remedy if it cannot. Session state ends with its file.
 //
 // Migrations within one minor version of a program should only add to the schema, so that servers
 // of both versions can run side by side. For details, see

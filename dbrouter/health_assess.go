@@ -22,6 +22,8 @@ var (
 		"give the data source of a real replica, or a user who may only read")
 )
 
+var errWriterDown = errors.New("only the master knows the lag of an Aurora MySQL reader, and it is down")
+
 // lagTimeout bounds a lag query.
 const lagTimeout = time.Second
 
@@ -60,6 +62,8 @@ func (r *Router) assess(ctx context.Context, t *topology, s *source, rep probe.R
 		return errExceedsMaxLag
 	case t.cfg.MaxLag.Time > 0 && age < 0 && t.cfg.LagQuery != "":
 		return lagErr
+	case t.cfg.MaxLag.Time > 0 && age < 0 && lagErr != nil && s.lagging:
+		return fmt.Errorf("%w, and nothing shows that it has caught up: %w", errExceedsMaxLag, lagErr)
 	}
 	return nil
 }
@@ -135,16 +139,47 @@ func (r *Router) measureLag(ctx context.Context, t *topology, s *source, v *prob
 		return bytes, age, nil
 	}
 
-	err = s.withConn(ctx, s.probePool, s.loginTimeout(probeTimeout), func(conn driver.Conn) error {
-		lag, err := s.prober.Lag(ctx, conn, s.testSlack.Of(lagTimeout))
-		if err == nil {
-			age = lag
-			s.caughtUpTo.Store(max(v.Sent.Add(-lag).UnixNano(), 0))
-		}
+	lag, err := s.queryLag(ctx, t.master, &v.Report)
+	if err != nil {
+		return bytes, age, fmt.Errorf("the lag query (LagQuery) failed: %w", err)
+	}
+	s.caughtUpTo.Store(max(v.Sent.Add(-lag).UnixNano(), 0))
+	return bytes, lag, nil
+}
+
+// queryLag asks the replica s for its lag, or the master if only that knows it.
+func (s *source) queryLag(ctx context.Context, master *source, rep *probe.Report) (lag time.Duration, err error) {
+	ask := func(server *source, query func(driver.Conn, time.Duration) error) error {
+		return server.withConn(ctx, server.probePool, server.loginTimeout(probeTimeout), func(conn driver.Conn) error {
+			return query(conn, server.testSlack.Of(lagTimeout))
+		})
+	}
+
+	if !s.prober.LagIsOnWriter(rep) {
+		err = ask(s, func(conn driver.Conn, timeout time.Duration) (err error) {
+			lag, err = s.prober.Lag(ctx, conn, timeout)
+			return err
+		})
+		return lag, err
+	}
+
+	// The replica's monitor must not wait for a master that is known to be silent.
+	if !master.inRotation() {
+		return 0, errWriterDown
+	}
+
+	var id string
+	err = ask(s, func(conn driver.Conn, timeout time.Duration) (err error) {
+		id, err = s.prober.ReaderID(ctx, conn, timeout)
 		return err
 	})
 	if err != nil {
-		err = fmt.Errorf("the lag query (LagQuery) failed: %w", err)
+		return 0, err
 	}
-	return bytes, age, err
+
+	err = ask(master, func(conn driver.Conn, timeout time.Duration) (err error) {
+		lag, err = master.prober.ReaderLag(ctx, conn, timeout, id)
+		return err
+	})
+	return lag, err
 }

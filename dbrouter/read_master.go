@@ -214,7 +214,9 @@ func (r *Router) receivedByReplicas(ctx context.Context, t *topology) (at positi
 // require returns a context whose reads use only replicas that have the router's writes. A session
 // in ctx has a requirement of its own.
 func (o *outage) require(ctx context.Context, r *Router) context.Context {
-	if o.lastWrite == 0 || r.trackerOf(ctx) != nil {
+	// Without its writer, no reader of Aurora MySQL could ever show that it has a recent write.
+	unprovable := r.top.Load().master.prober.LagIsOnWriter(&o.lastProbe.Report)
+	if o.lastWrite == 0 || unprovable || r.trackerOf(ctx) != nil {
 		return ctx
 	}
 

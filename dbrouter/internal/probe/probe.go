@@ -229,19 +229,46 @@ func (r *run) customRole(ctx context.Context) (replica bool, err error) {
 // MeasuresLag reports whether there is a query for Lag to run on the server that rep describes.
 func (p *Prober) MeasuresLag(rep *Report) bool { return p.LagQuery != "" || rep.aurora }
 
-// Lag runs the operator's lag query, or else Aurora's.
-func (p *Prober) Lag(ctx context.Context, conn driver.Conn, timeout time.Duration) (time.Duration, error) {
-	aurora := queries.AuroraMySQLLag
-	if p.Dialect == dialect.Postgres {
-		aurora = queries.AuroraPostgresLag
-	}
+// LagIsOnWriter reports whether rep describes a server of Aurora MySQL whose lag must be found with
+// ReaderID and ReaderLag instead of Lag.
+func (p *Prober) LagIsOnWriter(rep *Report) bool {
+	return p.LagQuery == "" && rep.aurora && p.Dialect == dialect.MySQL
+}
 
+// Lag runs the operator's lag query, or else that of Aurora PostgreSQL.
+func (p *Prober) Lag(ctx context.Context, conn driver.Conn, timeout time.Duration) (time.Duration, error) {
 	r := &run{Prober: p, conn: conn, timeout: timeout}
-	text, err := r.value(ctx, cmp.Or(p.LagQuery, aurora))
+	text, err := r.value(ctx, cmp.Or(p.LagQuery, queries.AuroraPostgresLag))
+	if err != nil {
+		return 0, err
+	}
+	return parseLag(text)
+}
+
+// ReaderID returns the name by which the writer of Aurora MySQL knows the reader behind conn.
+func (p *Prober) ReaderID(ctx context.Context, conn driver.Conn, timeout time.Duration) (string, error) {
+	r := &run{Prober: p, conn: conn, timeout: timeout}
+	return r.value(ctx, queries.AuroraMySQLID)
+}
+
+// ReaderLag asks the writer of Aurora MySQL behind conn for the lag of the reader id.
+func (p *Prober) ReaderLag(ctx context.Context, conn driver.Conn, timeout time.Duration, id string) (time.Duration, error) {
+	r := &run{Prober: p, conn: conn, timeout: timeout}
+	rows, err := r.rows(ctx, queries.AuroraMySQLLags)
 	if err != nil {
 		return 0, err
 	}
 
+	for _, v := range rows {
+		if v["server_id"] == id {
+			return parseLag(v["seconds"])
+		}
+	}
+	return 0, fmt.Errorf("the master is not the writer, or its replica_host_status has no row for %q", id)
+}
+
+// parseLag converts a number of seconds.
+func parseLag(text string) (time.Duration, error) {
 	// Clock skew can make a heartbeat's age slightly negative, but -1 commonly means unknown.
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds > -1 {
 		return time.Duration(min(max(seconds, 0), 1e9) * float64(time.Second)), nil

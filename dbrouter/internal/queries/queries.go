@@ -62,8 +62,14 @@ const (
 const (
 	AuroraPostgresLag = `SELECT replica_lag_in_msec / 1000.0 FROM aurora_replica_status()
 	WHERE server_id = aurora_db_instance_identifier()`
-	AuroraMySQLLag = `SELECT replica_lag_in_milliseconds / 1000 FROM information_schema.replica_host_status
-	WHERE server_id = @@aurora_server_id`
+
+	// On Aurora MySQL, a reader that falls behind has an outdated row about itself, so AuroraMySQLLags
+	// returns rows only on the writer. It adds how much older each row is than the newest, which
+	// does not depend on the session's time zone. AuroraMySQLID names a reader's row.
+	AuroraMySQLID   = `SELECT @@aurora_server_id`
+	AuroraMySQLLags = `SELECT server_id, replica_lag_in_milliseconds / 1000 + TIMESTAMPDIFF(SECOND, last_update_timestamp,
+	(SELECT MAX(last_update_timestamp) FROM information_schema.replica_host_status)) AS seconds
+	FROM information_schema.replica_host_status WHERE NOT @@global.innodb_read_only`
 )
 
 // Queries for binary log positions. They need the REPLICATION CLIENT privilege.

@@ -73,14 +73,6 @@ func (b *Borrowed) Raw(ctx context.Context, fn func(conn any) error) error {
 	return fn(b.conn)
 }
 
-// Guard returns the connection's guard, or nil.
-func (b *Borrowed) Guard() Guard {
-	if c, ok := b.conn.(*Conn); ok {
-		return c.guard
-	}
-	return nil
-}
-
 // Ping checks the connection if the driver can.
 func (b *Borrowed) Ping(ctx context.Context) error {
 	if c, ok := b.conn.(driver.Pinger); ok {

@@ -164,6 +164,25 @@ func TestReadsWithoutASessionGoOnWhileTheMasterIsDown(t *testing.T) {
 	}
 }
 
+// Each driver gives up a read that is in flight when the master falls silent.
+func TestReadWithoutASessionLeavesASilentMaster(t *testing.T) {
+	t.Parallel()
+	setups(t, 1, func(t *testing.T, s *setup) {
+		network := newProxy(t, "127.0.0.1:0", s.Addr(0))
+		cfg := s.config()
+		cfg.DataSource = s.through(0, network.Addr())
+		cfg.QueryTimeout = -1
+		r := open(t, cfg)
+		ctx := timing.Context(t)
+		require.Zero(t, s.at(queryInt(ctx, t, r.DB(), "SELECT "+s.port)))
+
+		r.RestoreTimeouts(t, 0)
+		network.Cut()
+		defer network.Close()
+		require.Equal(t, 1, s.at(queryInt(ctx, t, r.DB(), "SELECT "+s.port)))
+	}, "postgres", "pgx", "mariadb")
+}
+
 // A replica may lack other nodes' writes, so it serves no such read while the master can.
 func TestReadsWithoutASessionStayOnAWorkingMaster(t *testing.T) {
 	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {

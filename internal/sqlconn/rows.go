@@ -230,6 +230,7 @@ type asyncRows struct {
 	last     item
 	commits  bool  // see Conn.commits
 	closeErr error // set before finished is closed
+	readErr  error // the failure that the goroutine has read, whether or not the caller has; likewise
 }
 
 // readAhead starts a query and the goroutine that reads its rows.
@@ -348,6 +349,9 @@ func (r *asyncRows) read() {
 		if it.err == io.EOF && r.commits {
 			it.err = cmp.Or(r.conn.confirm(r.ctx), io.EOF)
 		}
+		if it.err != io.EOF {
+			r.readErr = it.err
+		}
 
 		for i, v := range it.row {
 			if b, ok := v.([]byte); ok && it.err == nil {
@@ -452,6 +456,11 @@ func (r *asyncRows) Close() error {
 
 	if err == nil {
 		err = r.closeErr
+
+		// A commit can fail after the last row, and a caller that reads one row learns of it only here.
+		if r.last.err == nil || r.last.more {
+			err = cmp.Or(r.readErr, err)
+		}
 	}
 	return r.conn.auditResult(r.ctx, err)
 }

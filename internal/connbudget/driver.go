@@ -53,7 +53,7 @@ func innermost(conn any) any {
 func Discard(conn *sql.Conn) {
 	_ = conn.Raw(func(c any) error {
 		// A pgxpool behind the sql.DB would reuse a *pgx.Conn that is still open.
-		if pgx := pgxConnOf(c); pgx != nil {
+		if pgx := PgxConnOf(c); pgx != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
 			_ = pgx.Close(ctx)
@@ -63,22 +63,20 @@ func Discard(conn *sql.Conn) {
 	_ = conn.Close()
 }
 
-type pgxConn interface{ Close(context.Context) error }
-
-// pgxConnOf returns the *pgx.Conn of a driver's connection, or nil.
-func pgxConnOf(conn any) pgxConn {
+// PgxConnOf returns the *pgx.Conn of a driver's connection, or nil.
+func PgxConnOf(conn any) interface{ Close(context.Context) error } {
 	m := reflect.ValueOf(innermost(conn)).MethodByName("Conn")
 	if !m.IsValid() || m.Type().NumIn() != 0 || m.Type().NumOut() != 1 {
 		return nil
 	}
-	pgx, _ := reflect.TypeAssert[pgxConn](m.Call(nil)[0])
+	pgx, _ := reflect.TypeAssert[interface{ Close(context.Context) error }](m.Call(nil)[0])
 	return pgx
 }
 
 // PgxConn returns the *pgx.Conn of c, for comparisons only, or nil with another driver.
 func (c *Conn) PgxConn() (pgx any) {
 	_ = c.Raw(func(conn any) error {
-		pgx = pgxConnOf(conn)
+		pgx = PgxConnOf(conn)
 		return nil
 	})
 	return pgx

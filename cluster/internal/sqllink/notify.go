@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/pooler"
 )
 
 // listenCheckInterval is how often a listening connection is tested.
@@ -85,10 +86,13 @@ type pgxConn interface {
 }
 
 // subscribe makes conn listen to a mailbox. A pooler would pass the listening session on to other
-// clients, so subscribe requires the server's own process ID, which a pooler replaces.
+// clients, so subscribe requires a direct connection.
 func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*listener, error) {
 	var l listener
-	var session interface{ PID() uint32 }
+	session := pooler.Conn{Value: func(ctx context.Context, query string) (value string, err error) {
+		err = t.query(ctx, conn, query, nil, func(r *sql.Rows) error { return r.Scan(&value) })
+		return value, err
+	}}
 	if err := conn.Raw(func(driverConn any) error {
 		if routed, ok := driverConn.(interface{ Unwrap() driver.Conn }); ok { // as in package dbrouter
 			driverConn = routed.Unwrap()
@@ -100,22 +104,22 @@ func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*
 		l.conn, _ = c.(pgxConn)
 		if l.conn != nil {
 			l.wait = reflect.ValueOf(c).MethodByName("WaitForNotification")
-			session, _ = callGetter(reflect.ValueOf(c).MethodByName("PgConn")).(interface{ PID() uint32 })
+			session.PID = pooler.LoginPID(driverConn)
 		}
 		return nil
 	}); err != nil {
 		return nil, err
 	}
 
-	if session == nil || !isWaitMethod(l.wait) {
+	if session.PID == 0 || !isWaitMethod(l.wait) {
 		return nil, errCannotListen
 	}
 
-	var pid int64
-	if err := t.query(ctx, conn, `SELECT pg_backend_pid()`, nil, func(r *sql.Rows) error { return r.Scan(&pid) }); err != nil {
+	route, err := pooler.RouteOf(ctx, session)
+	if err != nil {
 		return nil, err
 	}
-	if pid != int64(session.PID()) {
+	if route != pooler.Direct {
 		return nil, errCannotListen
 	}
 	return &l, t.exec(ctx, conn, `LISTEN `+notificationChannel(mailbox))

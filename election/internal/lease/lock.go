@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/pooler"
 )
 
 // Lock is the session lock, which lets followers learn at once that the leader's database session
@@ -112,33 +113,22 @@ func (l *Lock) session(ctx context.Context, c *connbudget.Conn) (string, error) 
 	return fmt.Sprintf("%s#%d", id, pid), err
 }
 
-// dedicatedSession returns the session of c, or ErrPooler if c has none of its own. It alternates
-// between c and the lease's connection. Two direct connections have different, constant sessions,
-// while a pooler usually hands the session that was freed last to the next client. If this test
-// misses a pooler, the later checks in checkSession and wait can still detect it.
+// dedicatedSession returns the session of c, or ErrPooler if c has none of its own. It compares c with
+// the lease's connection. If that misses a busy pooler, checkSession and wait can still detect it.
 func (l *Lock) dedicatedSession(ctx context.Context, c *connbudget.Conn) (string, error) {
-	first := ""
 	leaseCtx, cancel := context.WithTimeout(ctx, l.Store.Timeout(max(2*time.Second, 2*l.Store.TTL/3)))
 	defer cancel()
 
-	for range 3 {
-		lockSession, err := l.session(ctx, c)
-		if err != nil {
-			return "", err
-		}
-		leaseSession, err := withConn(leaseCtx, l.Store.pin, func(c *connbudget.Conn) (string, error) { return l.session(leaseCtx, c) })
-		if err != nil {
-			return "", err
-		}
-
-		if first == "" {
-			first = lockSession
-		}
-		if lockSession == leaseSession || lockSession != first {
-			return "", ErrPooler
-		}
+	lockSession := func() (string, error) { return l.session(ctx, c) }
+	leaseSession := func() (string, error) {
+		return withConn(leaseCtx, l.Store.pin, func(c *connbudget.Conn) (string, error) { return l.session(leaseCtx, c) })
 	}
-	return first, nil
+
+	session, shared, err := pooler.Alternate(2, lockSession, leaseSession)
+	if shared {
+		return "", ErrPooler
+	}
+	return session, err
 }
 
 func queryBool(ctx context.Context, c *connbudget.Conn, query string, args ...any) (bool, error) {

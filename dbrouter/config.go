@@ -117,13 +117,13 @@ type Config struct {
 	// ReadOnly, and a small table, nines_receipts, which Open creates. See RunTx.
 	ConfirmCommits bool
 
-	// Pooler must be set if connections pass through a transaction pooler. The router then changes
-	// no session settings, runs Get, Select and BeginReadx on replicas in read-only transactions,
-	// excludes replicas that accept writes, and applies QueryTimeout as a deadline to every call.
+	// Pooler says that connections pass through a transaction pooler. The router then changes no
+	// session settings, runs Get, Select and BeginReadx on replicas in read-only transactions, and
+	// excludes replicas that accept writes. On PostgreSQL, it also does so for each data source on which
+	// it detects such a pooler. Set Pooler on MySQL, and for a pooler that pins sessions, as RDS Proxy does.
 	//
-	// Prefer pgx there. lib/pq always needs binary_parameters=yes in its data sources, or a call can
-	// run another client's statement; the router warns once if that is missing. With the setting,
-	// pass jsonb values as strings, because a []byte is refused.
+	// With Pooler, QueryTimeout is a deadline for every call and transaction, including its wait in the
+	// pooler's queue.
 	Pooler bool
 
 	// TokenKey signs session tokens and must be the same on all nodes. It needs at least 16 bytes;

@@ -91,13 +91,13 @@ package dbrouter
 //
 // # Packages in internal
 //
-//	sqlconn    wraps the drivers' connections, and ends calls that get no response
 //	probe      queries a server, with the SQL in package queries
 //	position   compares and encodes log positions
-//	sqlscan    decides whether a replica may run a statement
-//	statement  decides whether a statement can commit a part of its work, or outlast its timeout
 //	gate       keeps probes from filling a paused pooler
 //	multihost  gets connections past the silent hosts of a list
+//
+// The module's package internal/sqlconn wraps the drivers' connections, and ends calls that get no
+// response. Below it, sqlscan decides whether a replica may run a statement.
 //
 // The router looks after the connections of its own pools. The comment of the module's package
 // internal/connbudget says how that differs from the work of connbudget and poolwatch.

@@ -209,7 +209,7 @@ func (cand *candidate) ready(eager bool) bool {
 	}
 
 	silent := cand.timeouts >= cand.pool.maxTimeouts()
-	if eager || !silent || cand.pool.pooler {
+	if eager || !silent || cand.pool.pooled() {
 		return true
 	}
 	return time.Since(cand.probeStart) >= silentInterval
@@ -303,7 +303,7 @@ func (r *Router) discoverMaster(d *discovery) {
 			}
 
 			// The last probe may be stuck in the pooler's queue; see maxPoolerRedials.
-			if t.cfg.Pooler && redialed.probing && poolerRedials < maxPoolerRedials {
+			if t.master.pooled() && redialed.probing && poolerRedials < maxPoolerRedials {
 				poolerRedials++
 				redialed = &candidate{pool: redialed.pool, redial: true}
 			}

@@ -93,7 +93,7 @@ func (r *Router) noteMasterLocked(s *source, v *probeResult) {
 // checkRoleLocked returns an error if a replica's role rules out reads.
 func (s *source) checkRoleLocked(cfg *Config, v *probeResult) error {
 	switch {
-	case v.RoleErr != nil && (cfg.FollowMaster || cfg.Pooler):
+	case v.RoleErr != nil && (cfg.FollowMaster || s.pooled()):
 		return fmt.Errorf("%w: %w", errNoRole, v.RoleErr)
 	case v.RoleErr != nil && errors.Is(s.state.err, errPromoted):
 		return errPromoted
@@ -106,7 +106,7 @@ func (s *source) checkRoleLocked(cfg *Config, v *probeResult) error {
 
 	s.standby = s.standby || v.ReadOnly
 	s.deposed = false
-	if !v.ReadOnly && cfg.Pooler {
+	if !v.ReadOnly && s.pooled() {
 		return errWritable
 	}
 	return nil

@@ -50,7 +50,7 @@ func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, 
 	}
 
 	err := s.tryConns(ctx, db, login, fn)
-	if s.pooler && errors.Is(err, context.DeadlineExceeded) {
+	if s.pooled() && errors.Is(err, context.DeadlineExceeded) {
 		s.gate.Close()
 	}
 	return err

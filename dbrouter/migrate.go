@@ -29,8 +29,8 @@ import (
 // of both versions can run side by side. For details, see
 // https://github.com/nines-go/nines/blob/main/docs/migrations.md.
 func (r *Router) Migrate(ctx context.Context, name string, files fs.FS) error {
-	cfg := r.top.Load().cfg
-	opts := migrate.Options{Logger: cfg.Logger, Pooler: cfg.Pooler}
+	t := r.top.Load()
+	opts := migrate.Options{Logger: t.cfg.Logger, Pooler: t.master.pooled()}
 	return r.withMigrationDB(func(db migrate.DB) error { return opts.Apply(ctx, db, name, files) })
 }
 

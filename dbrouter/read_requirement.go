@@ -70,5 +70,5 @@ func (r *Router) masterPosition(ctx context.Context, t *topology) (position.Posi
 
 // ambiguous reports whether a call on the master may have run on another server than its probes.
 func (s *source) ambiguous() bool {
-	return s.servers.split.Load() || (s.pooler && s.servers.balanced())
+	return s.servers.split.Load() || (s.pooled() && s.servers.balanced())
 }

@@ -72,7 +72,7 @@ func (c *readCall) endAttempt() {
 // needsTx reports whether the read must run in a read-only transaction. Behind a transaction
 // pooler, the session cannot be made read-only.
 func (c *readCall) needsTx() bool {
-	return c.t.cfg.Pooler && c.s.role != roleMaster && c.t.dialect != dialect.SQLite
+	return c.s.pooled() && c.s.role != roleMaster && c.t.dialect != dialect.SQLite
 }
 
 // GetContext reads one row into dest, like sqlx.DB.GetContext.

@@ -31,7 +31,6 @@ type Router struct {
 	readsMoved, readsToMaster atomic.Uint64
 	extraReads                atomic.Int64                           // reads in flight on the master because all replicas lag
 	sessionReads              struct{ waited, master atomic.Uint64 } // Stats.OwnWaited, OwnOnMaster
-	warnedAboutLibPQ          atomic.Bool
 
 	changeMu  sync.Mutex // serializes Reconfigure, Recycle, switchMaster and Close; taken before mu
 	mu        sync.Mutex // guards stores to top, discovery, and the start of goroutines in wg
@@ -74,7 +73,6 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 	r.top.Store(t)
 	r.assessAll(ctx, t)
 	r.install(t.withRotation())
-	r.warnAboutLibPQ(t)
 
 	if !t.master.inRotation() {
 		r.startDiscovery()
@@ -255,7 +253,6 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 
 	r.assessAll(ctx, t)
 	r.install(t.withRotation())
-	r.warnAboutLibPQ(t)
 	r.log(t).Info("data sources replaced", "generation", r.top.Load().generation)
 	return nil
 }

@@ -53,7 +53,6 @@ type source struct {
 	lifetime    context.Context // ends with close
 	endLifetime context.CancelFunc
 
-	pooler    bool
 	hosts     []string   // the addresses in dsn
 	gate      *gate.Gate // closes only behind a pooler; shared with the candidates of discovery
 	testSlack stretch.Slack
@@ -135,7 +134,6 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	s.state.lagBytes = -1
 	s.state.lagTime = -1
 	s.lifetime, s.endLifetime = context.WithCancel(context.Background())
-	s.pooler = cfg.Pooler
 	s.hosts = datasource.Hosts(dsn)
 	s.gate = &gate.Gate{Group: s.poolerGates}
 	s.testSlack.Set(cfg.testSlack.Of(0) > 0)
@@ -166,9 +164,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	}
 	s.conns = c
 
-	if cfg.Pooler {
-		c.Served = func() { s.gate.Open() }
-	}
+	c.Served = func() { s.gate.Open() }
 	if d != dialect.SQLite {
 		c.InFlight = &s.inFlight
 		c.Connected = s.connected
@@ -200,6 +196,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())
 	}
 
+	p.Detector = c.Detector
 	s.inquiring = make(chan struct{}, 1)
 	s.probeConnector = timedConnector{p, &s.loginTime}
 	s.probePool = sql.OpenDB(s.probeConnector)

@@ -1,7 +1,6 @@
 package dbrouter
 
 import (
-	"context"
 	"database/sql"
 	"database/sql/driver"
 	"time"
@@ -35,19 +34,18 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 	}
 
 	c := sqlconn.Options{
-		DSN:            dsn,
-		Dialect:        d,
-		Setup:          setup,
-		MaxAbandoned:   maxAbandoned,
-		Timeout:        cfg.QueryTimeout,
-		Pooler:         cfg.Pooler,
-		EndSilent:      cfg.EndSilentCalls,
-		AliveTimeout:   func() time.Duration { return cfg.testSlack.Of(aliveTimeout) },
-		AtMostOnce:     p == forWrites && d == dialect.Postgres,
-		CloseAbandoned: p == forProbes && cfg.Pooler,
-		AdmitInTx:      p == forReads && cfg.Pooler,
-		Disconnected:   func(err error) bool { return builtinFault(d, err) == FaultConnection },
-		Replica:        p == forReads && d != dialect.SQLite,
+		DSN:          dsn,
+		Dialect:      d,
+		Setup:        setup,
+		MaxAbandoned: maxAbandoned,
+		Timeout:      cfg.QueryTimeout,
+		Pooler:       cfg.Pooler,
+		EndSilent:    cfg.EndSilentCalls,
+		AliveTimeout: func() time.Duration { return cfg.testSlack.Of(aliveTimeout) },
+		AtMostOnce:   p == forWrites && d == dialect.Postgres,
+		Probes:       p == forProbes,
+		Disconnected: func(err error) bool { return builtinFault(d, err) == FaultConnection },
+		Replica:      p == forReads && d != dialect.SQLite,
 	}
 
 	if p == forWrites {
@@ -98,11 +96,7 @@ func baseConnector(cfg *Config, d dialect.Dialect, dsn string) (driver.Connector
 		return nil, err
 	}
 
-	dc, ok := registered.(driver.DriverContext)
-	if !ok {
-		return plainConnector{registered, dsn}, nil
-	}
-	c, err := dc.OpenConnector(dsn)
+	c, err := sqlconn.Registered(registered, dsn)
 	if err != nil {
 		return nil, &sourceError{datasource.Unparsable(d, err), err}
 	}
@@ -122,12 +116,3 @@ func surveyHosts(cfg *Config, d dialect.Dialect, dsn string) *multihost.Survey {
 // lib/pq does: it sends a cancel request and waits for a response, which a frozen server never
 // sends.
 func ignoresContext(d driver.Driver) bool { return dialect.IsLibPQ(d) }
-
-// plainConnector adapts a driver that does not implement driver.DriverContext.
-type plainConnector struct {
-	driver driver.Driver
-	dsn    string
-}
-
-func (p plainConnector) Connect(context.Context) (driver.Conn, error) { return p.driver.Open(p.dsn) }
-func (p plainConnector) Driver() driver.Driver                        { return p.driver }

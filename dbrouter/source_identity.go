@@ -123,7 +123,7 @@ func (s *source) connected(ctx context.Context, conn *sqlconn.Conn, login time.D
 	s.loginTime.Store(int64(login))
 	g := &connGuard{s: s, conn: conn, connected: time.Now()}
 
-	if !s.pooler {
+	if !s.pooled() {
 		id, err := s.prober.Identify(ctx, conn, sqlconn.DialTimeout)
 		if r := s.router.Load(); err == nil && id.ReadOnly && s.role == roleMaster && r != nil {
 			err = r.awaitSuccessor(ctx, s)
@@ -195,7 +195,7 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 		s.servers.responded(server)
 	}
 
-	if (s.pooler || v.minPos == nil) && s.servers.several() {
+	if (s.pooled() || v.minPos == nil) && s.servers.several() {
 		return "", errBehind // neither an identity nor a lag can be tied to this read
 	}
 
@@ -204,7 +204,7 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 		return server, nil
 	}
 
-	if s.pooler {
+	if s.pooled() {
 		return "", errBehind
 	}
 

@@ -23,7 +23,7 @@ func (g *connGuard) Overdue(overdue sqlconn.OverdueCall) sqlconn.Inquiry {
 	call := probe.Call{
 		Session:   g.session,
 		Connected: g.connected,
-		Pooler:    g.s.pooler,
+		Pooler:    g.s.pooled(),
 		Query:     overdue.Query,
 		Untimed:   overdue.Untimed,
 	}

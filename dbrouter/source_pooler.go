@@ -2,16 +2,12 @@ package dbrouter
 
 import (
 	"context"
-	"database/sql"
-	"database/sql/driver"
-	"fmt"
 	"regexp"
 	"slices"
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/gate"
 	"github.com/nines-go/nines/internal/cpulag"
-	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/sqlconn"
 )
@@ -32,35 +28,9 @@ func (t *topology) classifyOn(s *source, err error) Fault {
 	return fault
 }
 
-// warnAboutLibPQ logs, once for each router, the data sources on which a call can run another
-// client's statement. Without binary_parameters, lib/pq sends a statement and its arguments in two
-// exchanges, between which a pooler can switch sessions. That cannot happen in a transaction, so a
-// program may work as it is, and the data sources are not refused.
-func (r *Router) warnAboutLibPQ(t *topology) {
-	if !t.cfg.Pooler || !usesLibPQ(t.cfg, t.master.conns.Driver()) {
-		return
-	}
-
-	var unsafe []string
-	for _, dsn := range t.layout.all() {
-		if !datasource.BinaryParameters(dsn) {
-			unsafe = append(unsafe, Redact(dsn))
-		}
-	}
-	if len(unsafe) > 0 && !r.warnedAboutLibPQ.Swap(true) {
-		r.log(t).Warn("with lib/pq behind a pooler, a call can run another client's statement",
-			"sources", unsafe,
-			"remedy", "use pgx, or add binary_parameters=yes to each data source and pass jsonb values as strings")
-	}
-}
-
-// usesLibPQ reports whether d is lib/pq. A wrapper hides the driver's type, so the name "postgres"
-// then decides, provided that the program has such a driver.
-func usesLibPQ(cfg *Config, d driver.Driver) bool {
-	mayBeWrapped := cfg.Connector != nil && fmt.Sprintf("%T", d) != "*stdlib.Driver" // pgx
-	named := cfg.DriverName == "postgres" && slices.Contains(sql.Drivers(), "postgres")
-	return dialect.IsLibPQ(d) || (mayBeWrapped && named)
-}
+// pooled reports whether a transaction pooler is in front of the server. The first connection finds
+// that out, unless Config.Pooler says so.
+func (s *source) pooled() bool { return s.conns.Shared() }
 
 // poolerGates returns the gates of the router's sources that have the same address as s.
 func (s *source) poolerGates() (gates []*gate.Gate) {

@@ -101,6 +101,10 @@ func (c heldConn) QueryContext(ctx context.Context, query string, args []driver.
 	return c.Conn.(driver.QueryerContext).QueryContext(ctx, query, args)
 }
 
+func (c heldConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	return c.Conn.(driver.ExecerContext).ExecContext(ctx, query, args)
+}
+
 func TestProbesFindTheSuccessorOfALostPooler(t *testing.T) {
 	for name, x := range map[string]struct {
 		holdLogins, writes bool

@@ -261,6 +261,14 @@ func (c slowCommit) Begin() (_ driver.Tx, err error) {
 	return c, err
 }
 
+func (c slowCommit) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	return c.Conn.(driver.ExecerContext).ExecContext(ctx, query, args)
+}
+
+func (c slowCommit) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	return c.Conn.(driver.QueryerContext).QueryContext(ctx, query, args)
+}
+
 func (c slowCommit) Commit() error {
 	if c.slow.Swap(false) {
 		time.Sleep(time.Minute)

@@ -14,6 +14,8 @@ import (
 	"github.com/nines-go/nines/election/internal/lease"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/nilcheck"
@@ -37,6 +39,7 @@ type Mutex struct {
 
 	degraded *atomic.Pointer[finding] // nil if all is well
 	attempts health.Progress
+	poolSafe atomic.Bool // see requireSafePool
 }
 
 // A finding is the result of Mutex.Check until it expires. Only an attempt to lock can renew it, and
@@ -61,6 +64,7 @@ type MutexOptions struct {
 
 const (
 	maxOwner        = 160
+	poolTestTimeout = 5 * time.Second
 	waitLogInterval = 10 * time.Second
 	failureTTL      = 5 * time.Second // longer than a Lock that waits needs for its next attempt
 	warningTTL      = time.Minute
@@ -213,9 +217,14 @@ func (m *Mutex) noteAttempt(err error) {
 	m.degraded.Store(&finding{health.Failure(err, remedy), time.Now().Add(failureTTL)})
 }
 
-// try makes one attempt. A mutex that another holds counts as working.
-func (m *Mutex) try(ctx context.Context, c *lease.Contender) (*lease.Grant, error) {
+// try makes the attempt with the number n. A mutex that another holds counts as working.
+func (m *Mutex) try(ctx context.Context, c *lease.Contender, n int) (*lease.Grant, error) {
 	m.attempts.Begin()
+	if err := m.requireSafePool(ctx, n); err != nil {
+		m.attempts.End(err)
+		return nil, err
+	}
+
 	g, err := c.Try(ctx)
 	held, isHeld := errors.AsType[*lease.HeldError](err)
 	switch {
@@ -227,6 +236,20 @@ func (m *Mutex) try(ctx context.Context, c *lease.Contender) (*lease.Grant, erro
 		m.attempts.End(err)
 	}
 	return g, err
+}
+
+// requireSafePool makes the test of the pool that other parts make with their migrations, which a
+// mutex skips if its tables exist. Each attempt allows more time, since the database may be slow.
+func (m *Mutex) requireSafePool(ctx context.Context, attempt int) error {
+	if m.poolSafe.Load() {
+		return nil
+	}
+
+	ctx, cancel := cpulag.WithTimeout(ctx, poolTestTimeout*time.Duration(attempt+1))
+	defer cancel()
+	err := dbsettings.RequireOwnStatements(ctx, connbudget.BackgroundOf(m.db), m.d)
+	m.poolSafe.Store(err == nil)
+	return err
 }
 
 // acquire polls until it has the mutex, or until an error that the caller must see. Without wait, a
@@ -246,7 +269,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 	var nextLog time.Time
 	migrations := 0
 	for try := 0; ; try++ {
-		g, err := m.try(ctx, c)
+		g, err := m.try(ctx, c, try)
 		if g != nil {
 			return g, nil
 		}
@@ -280,7 +303,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		case held && !wait:
 			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
 		case ctx.Err() != nil: // The sleep below returns at once.
-		case streak.Hopeless(m.d, dbErr), dbErr != nil && !wait && !slow:
+		case errors.Is(err, dbsettings.ErrUnsafe), streak.Hopeless(m.d, dbErr), dbErr != nil && !wait && !slow:
 			return nil, err
 		case dbErr != nil && !streak.Doubtful() && time.Now().After(nextLog):
 			slog.Warn("election: a mutex waits for the database", "mutex", m.name, "error", err)

@@ -208,6 +208,10 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 	if a.isSQLite() {
 		return a.checkSQLite(ctx)
 	}
+	if err := dbsettings.RequireOwnStatements(ctx, a.db, dialectOf(a.db)); err != nil {
+		return err
+	}
+
 	settings, err := dbsettings.Read(ctx, a.db, dialectOf(a.db))
 	for _, warning := range settings.Warnings() {
 		a.log.Warn("ha: a setting of the database breaks some parts", "problem", warning)

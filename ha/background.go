@@ -124,6 +124,9 @@ func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB)
 	if err := dbsettings.RequireSafe(ctx, background, d); err != nil {
 		return err
 	}
+	if err := dbsettings.RequireOwnStatements(ctx, background, d); err != nil {
+		return err
+	}
 
 	want, err := dbsettings.Read(ctx, a.db, d)
 	if err != nil {

@@ -16,6 +16,8 @@ import (
 const (
 	// appConns is the limit of the application's pool beside a background pool.
 	appConns = 10
+	// connLifetime lets the pools follow a name that has moved, and ends sessions with outdated settings.
+	connLifetime = 30 * time.Minute
 	// sqliteConns is the limit of the pool that the application and the parts share on SQLite.
 	sqliteConns = 16
 	// sqliteWait is how long Connect waits for another process that is creating the same file.
@@ -43,6 +45,12 @@ const (
 // Connect adds a connect timeout of 5 s, unless the data source or PGCONNECT_TIMEOUT has one, or the
 // settings come from a PostgreSQL service file or pgx's RegisterConnConfig. MySQL's driver applies it
 // only to the dial, so there only ctx ends a login to which the server does not respond.
+//
+// A connection to a server is replaced after 30 minutes.
+//
+// With lib/pq, Connect wraps the connections: a call ends with its context, is never sent twice, works
+// behind a transaction pooler, and fails if it was interrupted while it committed. In [sql.Conn.Raw],
+// the method Unwrap() driver.Conn returns the driver's own connection.
 //
 // On SQLite, Connect opens a single pool of 16 connections, with a busy timeout of 10 s, a write-ahead
 // log and immediate transactions, unless the data source says otherwise. It waits up to 10 s for

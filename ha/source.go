@@ -9,7 +9,9 @@ import (
 
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/pooler"
 	"github.com/nines-go/nines/internal/serving"
+	"github.com/nines-go/nines/internal/sqlconn"
 )
 
 // driverPackages has the package that registers each driver that Connect accepts.
@@ -28,6 +30,7 @@ type source struct {
 	dialect    dialect.Dialect
 	given      string // as the program wrote it
 	complete   string // with the settings that Connect adds
+	detector   *pooler.Detector
 }
 
 // newSource checks the arguments of Connect without dialing.
@@ -40,7 +43,7 @@ func newSource(driverName, dataSource string) (*source, error) {
 		return nil, err
 	}
 
-	s := &source{driverName: driverName, dialect: d, given: dataSource}
+	s := &source{driverName: driverName, dialect: d, given: dataSource, detector: pooler.NewDetector()}
 	if d == dialect.SQLite {
 		s.complete = datasource.WithSQLiteDefaults(driverName, dataSource)
 	} else {
@@ -87,13 +90,29 @@ func checkDataSource(driverName string, d dialect.Dialect, dataSource string) er
 // openPool returns a pool that keeps all of its connections while they are idle. It does not dial.
 func (s *source) openPool(limit int) (*sql.DB, error) {
 	pool, err := sql.Open(s.driverName, s.complete)
+	if err == nil && dialect.IsLibPQ(pool.Driver()) {
+		pool, err = s.wrapLibPQ(pool)
+	}
 	if err != nil {
 		return nil, &sourceError{datasource.Unparsable(s.dialect, err), err}
 	}
 
 	pool.SetMaxOpenConns(limit)
 	pool.SetMaxIdleConns(limit)
+	if s.dialect != dialect.SQLite {
+		pool.SetConnMaxLifetime(connLifetime)
+	}
 	return pool, nil
+}
+
+// wrapLibPQ replaces an unused pool by one whose connections correct the driver.
+func (s *source) wrapLibPQ(bare *sql.DB) (*sql.DB, error) {
+	defer bare.Close()
+	base, err := sqlconn.Registered(bare.Driver(), s.complete)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(sqlconn.LibPQ(base, s.complete, s.detector)), nil
 }
 
 // explain wraps the error of an attempt to connect, so that its text names the data source and has

@@ -7,9 +7,6 @@
 // Use it if the pool's driver is lib/pq, or if the pool connects through a pooler such as PgBouncer.
 // A pool of pgx that connects directly needs none. Without package ha, set cluster.SQLLinks.Listener.
 //
-// Behind a transaction pooler, prefer pgx for the pool. A pool of lib/pq always needs
-// binary_parameters=yes there, and must then be given jsonb values as strings.
-//
 // Notifications only save time. While they do not arrive, the node polls, loses nothing, and has an
 // amber status that names the cause.
 //

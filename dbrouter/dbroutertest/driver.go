@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter/internal/queries"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/pooler"
 	"github.com/nines-go/nines/internal/sqlconn"
 )
 
@@ -152,6 +153,8 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	switch query {
 	case queries.Postgres, queries.PostgresRole:
 		return c.position(), nil
+	case pooler.LoginQuery: // no pooler is in between
+		return &rows{}, nil
 	case sqlconn.ShowTimeout:
 		return &rows{columns: []string{"statement_timeout"}, values: [][]driver.Value{{"0"}}}, nil
 	case queries.PostgresProduct, queries.PostgresSubscriber:

@@ -13,7 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// ErrUnsafe is wrapped by the error for a setting with which acknowledged writes would be lost.
+// ErrUnsafe is wrapped by the error for a pool or a setting with which writes would be lost.
 var ErrUnsafe = errors.New("writes would never be committed")
 
 // Querier is a pool or a connection.

@@ -29,6 +29,17 @@ func PgBouncer(t testing.TB, c *PostgresCluster, ports ...int) *Bouncer {
 // PgBouncerAs is like PgBouncer, but logs in to the servers as the given user.
 func PgBouncerAs(t testing.TB, c *PostgresCluster, user string, ports ...int) *Bouncer {
 	t.Helper()
+	return startBouncer(t, c, "user="+user, ports)
+}
+
+// PgBouncerWithOptions is like PgBouncer, but adds options to the line of each database.
+func PgBouncerWithOptions(t testing.TB, c *PostgresCluster, options string) *Bouncer {
+	t.Helper()
+	return startBouncer(t, c, "user=app "+options, nil)
+}
+
+func startBouncer(t testing.TB, c *PostgresCluster, options string, ports []int) *Bouncer {
+	t.Helper()
 	Need(t, "PgBouncer", bouncerMissing())
 	dir, err := folder("bouncer")
 	if err != nil {
@@ -50,10 +61,10 @@ func PgBouncerAs(t testing.TB, c *PostgresCluster, user string, ports ...int) *B
 		var conf strings.Builder
 		fmt.Fprintln(&conf, "[databases]")
 		for i, n := range c.nodes {
-			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=%s\n", i, n.port, user)
+			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app %s\n", i, n.port, options)
 		}
 		for i, port := range ports {
-			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=%s\n", c.Len()+i, port, user)
+			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app %s\n", c.Len()+i, port, options)
 		}
 		fmt.Fprintf(&conf, "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n"+
 			"default_pool_size = 20\nmax_client_conn = 1000\nserver_login_retry = 1\nadmin_users = app\nignore_startup_parameters = extra_float_digits\n", port)

@@ -9,6 +9,7 @@ import (
 // a client that has gone, and a write of the program could then commit.
 const (
 	probeCancelTimeout = 500 * time.Millisecond
+	plainCancelTimeout = time.Second
 	callCancelTimeout  = 5 * time.Second
 )
 
@@ -31,7 +32,7 @@ func (c *Conn) abandon(finished <-chan struct{}) {
 	}
 
 	count := c.stuck
-	if c.dead() || c.pool.CloseAbandoned {
+	if c.dead() || c.closesUnderCall() > 0 {
 		count = new(atomic.Int64) // It must not keep the pool from dialing.
 	}
 	count.Add(1)
@@ -47,13 +48,28 @@ func (c *Conn) abandon(finished <-chan struct{}) {
 	})
 }
 
+// closesUnderCall returns the time after which an abandoned connection is closed even if the driver's
+// call has not returned, which lib/pq allows. It returns 0 if there is no such time.
+//
+// A pooler would keep a dead server connection for a probe, in place of a working one. A plain pool
+// has no router that could retire it.
+func (c *Conn) closesUnderCall() time.Duration {
+	switch {
+	case c.pool.Plain:
+		return plainCancelTimeout
+	case c.pool.Probes && c.shared:
+		return probeCancelTimeout
+	}
+	return 0
+}
+
 // severTimer waits until it is known when to close the connection under the driver's call. It
 // returns nil if the call is to finish first.
 func (c *Conn) severTimer(finished <-chan struct{}) <-chan time.Time {
-	if c.pool.CloseAbandoned {
-		return time.After(probeCancelTimeout)
+	if after := c.closesUnderCall(); after > 0 {
+		return time.After(after)
 	}
-	if !c.pool.Pooler || !c.pool.Blocks {
+	if !c.shared || !c.pool.Blocks {
 		return nil
 	}
 

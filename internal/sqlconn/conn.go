@@ -25,6 +25,7 @@ const cancelGrace = 100 * time.Millisecond
 //   - lib/pq and pgx may return driver.ErrBadConn after a statement was sent, on which database/sql
 //     would repeat a write.
 //   - lib/pq begins transactions as READ WRITE, overriding default_transaction_read_only.
+//   - Behind a pooler, lib/pq can run another client's statement; see sharedConn.
 //   - A transaction on a replica can make its session writable, so the connection is closed after
 //     a transaction that did more than read.
 //   - database/sql ends a canceled transaction only after its current statement, which has its own
@@ -33,6 +34,7 @@ type Conn struct {
 	base      driver.Conn
 	pool      *Connector
 	stuck     *atomic.Int64 // Connector.abandoned when the connection was opened
+	shared    bool          // a pooler shares the sessions
 	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
@@ -154,7 +156,7 @@ func (c *Conn) Close() error {
 // Unwrap returns the driver's own connection.
 func (c *Conn) Unwrap() driver.Conn {
 	c.exposed = true
-	return c.base
+	return c.driverConn()
 }
 
 func (c *Conn) Prepare(query string) (driver.Stmt, error) {
@@ -344,14 +346,14 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 
 // noteServed follows a call that has succeeded.
 func (c *Conn) noteServed() {
-	if c.pool.Served != nil && c.tx == nil {
+	if c.shared && c.pool.Served != nil && c.tx == nil {
 		c.pool.Served()
 	}
 }
 
 // noteSession notes a statement that may have changed the session, in a transaction on a replica.
 func (c *Conn) noteSession(query string, args []driver.NamedValue) {
-	if c.tx != nil && c.pool.ChangesSession != nil && !c.discard {
+	if c.tx != nil && c.pool.ChangesSession != nil && !c.shared && !c.discard {
 		c.discard = c.pool.ChangesSession(query, args)
 	}
 }

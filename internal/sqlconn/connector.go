@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/pooler"
 	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
@@ -21,7 +22,8 @@ type Options struct {
 	DSN     string
 	Dialect dialect.Dialect
 
-	// Setup prepares each session. In each group, the first statement that succeeds is enough.
+	// Setup prepares each session that is not shared. In each group, the first statement that succeeds
+	// is enough.
 	Setup [][]string
 	// Timeout is the default statement timeout, if it is positive. It requires InFlight.
 	Timeout time.Duration
@@ -37,16 +39,19 @@ type Options struct {
 	ResumeTimeout func() time.Duration
 	// Pooler says that server sessions are shared, so they must be neither changed nor killed.
 	Pooler bool
-	// Served, if set, is called when a statement outside a transaction or a BEGIN has succeeded,
-	// which shows that a pooler hands out sessions.
+	// Detector finds that out on PostgreSQL. The connectors of one data source should share one.
+	Detector *pooler.Detector
+	// Probes says that the connections serve only the router's own queries, which change no session.
+	Probes bool
+	// Plain says that the pool has no router. Any of its statements is taken to write.
+	Plain bool
+	// Served, if set, is called when a statement outside a transaction or a BEGIN has succeeded behind
+	// a pooler, which shows that it hands out sessions.
 	Served func()
 	// Blocks says that the driver keeps waiting for the server after the context has ended.
 	Blocks bool
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
 	MaxAbandoned int
-	// CloseAbandoned closes such a connection under the driver's call, which lib/pq allows. A pooler
-	// would otherwise keep a dead server connection for it, in place of a working one.
-	CloseAbandoned bool
 	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
 	AtMostOnce bool
 	// Replica refuses statements that take locks, which would not exclude the master's sessions.
@@ -70,8 +75,6 @@ type Options struct {
 	Connected func(ctx context.Context, conn *Conn, login time.Duration) (Guard, error)
 	// Refused, if set, is called when a dial fails before the caller's context has ended.
 	Refused func(err error)
-	// AdmitInTx calls Guard.Admit after BEGIN, by which time a pooler has chosen the server.
-	AdmitInTx bool
 }
 
 // Guard decides which calls one connection may serve.
@@ -108,6 +111,9 @@ func NewConnector(opts Options) *Connector {
 	c := &Connector{Options: opts, killing: make(chan struct{}, 1), retired: make(chan struct{})}
 	c.abandoned.Store(new(atomic.Int64))
 	c.classes.Dialect = c.Dialect
+	if c.Detector == nil {
+		c.Detector = pooler.NewDetector()
+	}
 	if c.Dialect == dialect.MySQL {
 		c.readTimeout = readTimeoutOf(c.DSN)
 	}
@@ -167,7 +173,16 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 	}
 	login := time.Since(began)
 
-	for _, group := range c.Setup {
+	shared, err := c.adaptToPooler(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+
+	setup := c.Setup
+	if shared && c.Dialect != dialect.SQLite {
+		setup = nil
+	}
+	for _, group := range setup {
 		for i, stmt := range group {
 			if err = execute(ctx, conn, stmt); err == nil {
 				break
@@ -190,7 +205,7 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 
 // init prepares a new connection of a pool.
 func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
-	if !c.pool.Pooler {
+	if !c.shared {
 		if err := c.initTimeout(ctx); err != nil {
 			return err
 		}

@@ -7,8 +7,9 @@
 // database/sql cannot end all calls that use one server. The comment of Conn has the whole list.
 //
 // The package does no routing. Package dbrouter creates a Connector for each pool, and steers it
-// through Options and a Guard for each connection. The comment of package internal/connbudget says
-// how this package, connbudget and poolwatch divide the care of connections.
+// through Options and a Guard for each connection. ha.Connect uses only the corrections of lib/pq;
+// see LibPQ. The comment of package internal/connbudget says how this package, connbudget and
+// poolwatch divide the care of connections.
 //
 // # Terms
 //
@@ -85,6 +86,9 @@
 // # Files
 //
 //	connector.go  Options, the Guard, and dialing
+//	plain.go      the connector of a lib/pq pool without a router
+//	pooler.go     testing a new connection for a pooler
+//	shared.go     the statements of lib/pq behind a pooler
 //	conn.go       Conn: starting and running a call, and leaving and entering the pool
 //	stmt.go       prepared statements of one connection
 //	tx.go         transactions

@@ -35,7 +35,7 @@ var (
 type unconfirmedError struct{ cause error }
 
 func (e unconfirmedError) Error() string {
-	return "dbrouter: the write was interrupted while it committed, and a failover may lose it: " + e.cause.Error()
+	return "the call was interrupted while it committed, and a failover may lose what it has written: " + e.cause.Error()
 }
 
 func (e unconfirmedError) Unwrap() error      { return e.cause }

@@ -25,7 +25,7 @@ func (c *Conn) idleStatements(ctx context.Context) (set, restore string) {
 	case d <= 0:
 	case c.pool.Dialect == dialect.Postgres:
 		set = fmt.Sprintf("SET LOCAL idle_in_transaction_session_timeout = %d", ms)
-	case c.pool.Dialect == dialect.MySQL && !c.pool.Pooler: // the timeout exists only for the session
+	case c.pool.Dialect == dialect.MySQL && !c.shared: // the timeout exists only for the session
 		set = fmt.Sprintf("SET @nines_tx_idle = @@wait_timeout, wait_timeout = %d", (ms+999)/1000)
 		restore = "SET wait_timeout = @nines_tx_idle"
 	}

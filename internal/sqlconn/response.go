@@ -53,7 +53,7 @@ func (c *Conn) endsInTime(call *Call) bool {
 // statementWait is like waitFor for a call that runs a statement.
 func (c *Conn) statementWait(ctx context.Context, query string, args []driver.NamedValue) wait {
 	untimed := c.noteTiming(query)
-	if c.pool.Pooler && c.tx == nil {
+	if c.shared && c.tx == nil {
 		// The server cannot see the pooler's queue. The statement has a deadline, unless it is DDL.
 		return neverOverdue(query)
 	}

@@ -31,7 +31,9 @@ func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 
 // beginTx sends BEGIN and sets the transaction up.
 func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if !c.pool.AdmitInTx {
+	// A pooler chooses the replica only with BEGIN.
+	admitInTx := c.shared && c.pool.Replica
+	if !admitInTx {
 		if err := c.admit(ctx); err != nil {
 			return nil, err
 		}
@@ -72,7 +74,7 @@ func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		c.tx.restore = restore
 	}
 
-	if c.pool.AdmitInTx && c.guard != nil {
+	if admitInTx && c.guard != nil {
 		if err := c.guard.Admit(untracked(ctx)); err != nil {
 			_ = tx.Rollback()
 			return nil, err
@@ -146,7 +148,7 @@ func (t *guardedTx) Commit() error {
 		} else if a != nil && t.conn.pool.Dialect == dialect.MySQL {
 			a.checkWarnings(t.ctx, t.conn.base)
 		}
-		if !t.readOnly && t.conn.pool.Writes != nil {
+		if !t.readOnly && (t.conn.pool.Writes != nil || t.conn.pool.Plain) {
 			return t.conn.confirmCommit(t.ctx, err)
 		}
 		return err

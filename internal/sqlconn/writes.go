@@ -17,13 +17,12 @@ type WriteObserver interface {
 	Wrote()
 }
 
-// commits reports whether the observer must be notified when a statement ends. It is called before
-// the statement is sent.
+// commits reports whether the end of a statement must be confirmed, and reported to the observer. It
+// is called before the statement is sent.
 func (c *Conn) commits(ctx context.Context, query string, exec bool) bool {
-	if c.pool.Writes == nil || !c.timeoutsApply {
-		return false
-	}
-	if !exec && !c.pool.Writes.MayWrite(ctx, query) {
+	observed := c.pool.Writes != nil && c.timeoutsApply
+	mayWrite := c.pool.Plain || (observed && (exec || c.pool.Writes.MayWrite(ctx, query)))
+	if !mayWrite {
 		return false
 	}
 	if c.tx == nil {
@@ -69,5 +68,5 @@ func (c *Conn) Raw(ctx context.Context, fn func(conn any) error) error {
 		return err
 	}
 	defer c.wrote(ctx)
-	return fn(c.base)
+	return fn(c.driverConn())
 }

@@ -63,7 +63,8 @@ func openTable(ctx context.Context, db DB, counters *counters) (t *table, err er
 	return t, migrate.Apply(ctx, t, ledgerName, Migrations())
 }
 
-// DriverName and Conn implement migrate.DB.
+// DriverName, Pool and Conn implement migrate.DB.
+func (t *table) Pool() connbudget.DB                         { return t.db }
 func (t *table) DriverName() string                          { return string(t.dialect) }
 func (t *table) Conn(ctx context.Context) (*sql.Conn, error) { return t.db.Conn(ctx) }
 

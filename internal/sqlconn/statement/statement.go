@@ -14,11 +14,12 @@ type Facts uint8
 
 // The properties.
 const (
-	Atomic  Facts = 1 << iota // outside a transaction, it commits either completely or not at all
-	KeepsTx                   // inside a transaction, it is certain to leave that open
-	DDL                       // it starts with a statement that changes or maintains the schema
-	Copy                      // it is PostgreSQL's COPY
-	Cleanup                   // it only undoes or diagnoses a failed statement
+	Atomic     Facts = 1 << iota // outside a transaction, it commits either completely or not at all
+	KeepsTx                      // inside a transaction, it is certain to leave that open
+	DDL                          // it starts with a statement that changes or maintains the schema
+	Copy                         // it is PostgreSQL's COPY
+	BeginsNoTx                   // no statement is BEGIN or START
+	Cleanup                      // it only undoes or diagnoses a failed statement
 )
 
 // Has reports whether the set contains a property.
@@ -43,6 +44,9 @@ func factsOf(d dialect.Dialect, heads []head) (facts Facts) {
 	}
 	if !anyEndsTx(d, heads) {
 		facts |= KeepsTx
+	}
+	if !slices.ContainsFunc(heads, func(h head) bool { return h.is("begin", "start") }) {
+		facts |= BeginsNoTx
 	}
 
 	switch {

@@ -1,0 +1,133 @@
+package dbsettings
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"runtime"
+	"sync"
+	"time"
+	"weak"
+
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/pooler"
+)
+
+var errMixesStatements = health.Describe("this pool of lib/pq leads to a transaction pooler, so a call could run "+
+	"another client's statement: open the database with ha.Connect or dbrouter.Open, or use pgx", ErrUnsafe)
+
+// secondConnTimeout bounds the wait for a second connection of a pool, which may have no other.
+const secondConnTimeout = 2 * time.Second
+
+// A poolTest lets the parts that share a pool test it once.
+type poolTest struct {
+	running chan struct{} // a semaphore, which guards passed
+	passed  bool
+}
+
+// poolTests has a *poolTest for the weak.Pointer of each *sql.DB that has been tested.
+var poolTests sync.Map
+
+func poolTestOf(db connbudget.DB) *poolTest {
+	test := &poolTest{running: make(chan struct{}, 1)}
+	pool, ok := connbudget.Key(db).(*sql.DB)
+	if !ok {
+		return test
+	}
+
+	key := weak.Make(pool)
+	known, loaded := poolTests.LoadOrStore(key, test)
+	if !loaded {
+		runtime.AddCleanup(pool, func(key any) { poolTests.Delete(key) }, any(key))
+	}
+	return known.(*poolTest)
+}
+
+// RequireOwnStatements returns an error that wraps ErrUnsafe if db is a bare pool of lib/pq whose
+// statements a pooler can mix up. The caller must hold no connection of db.
+func RequireOwnStatements(ctx context.Context, db connbudget.DB, d dialect.Dialect) error {
+	if adapter, ok := db.(interface{ Pool() connbudget.DB }); ok {
+		db = adapter.Pool()
+	}
+	if d != dialect.Postgres || connbudget.RouterOf(db) != nil {
+		return nil
+	}
+
+	test := poolTestOf(db)
+	select {
+	case test.running <- struct{}{}:
+		defer func() { <-test.running }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+
+	if test.passed {
+		return nil
+	}
+	_, err := connbudget.Await(ctx, 0, func(ctx context.Context) (struct{}, error) { return struct{}{}, testPool(ctx, db) })
+	test.passed = err == nil
+	return err
+}
+
+func testPool(ctx context.Context, db connbudget.DB) error {
+	conn, release, err := connbudget.Checkout(ctx, db)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if !connbudget.IsLibPQ(conn) {
+		return nil
+	}
+
+	route, err := pooler.RouteOf(ctx, forDetector(conn))
+	if err != nil {
+		return err
+	}
+	shared, err := pooler.NewDetector().Shares(ctx, route, forDetector(conn), func(opening context.Context) (pooler.Conn, func(), error) {
+		opening, cancel := cpulag.WithTimeout(opening, secondConnTimeout)
+		defer cancel()
+		other, err := connbudget.Connect(opening, db)
+
+		// After a timeout, Close would wait for the statement that a full pooler has queued.
+		return forDetector(other), func() { go other.Close() }, err
+	})
+	if errors.Is(err, pooler.ErrUntested) {
+		return ctx.Err() // A small or busy pool is not refused without any sign of a pooler.
+	}
+	if err != nil || !shared {
+		return err
+	}
+
+	return requireOneExchange(ctx, conn)
+}
+
+func forDetector(conn *sql.Conn) pooler.Conn {
+	return pooler.Conn{
+		LibPQ: true,
+		Value: func(ctx context.Context, query string) (string, error) {
+			return connbudget.Await(ctx, 0, func(ctx context.Context) (value string, err error) {
+				err = conn.QueryRowContext(ctx, query).Scan(&value)
+				return value, err
+			})
+		},
+	}
+}
+
+// requireOneExchange tests for binary_parameters, with which lib/pq sends a statement together with its
+// arguments. The server then reads four digits as the bytes of another number.
+func requireOneExchange(ctx context.Context, conn *sql.Conn) error {
+	tx, err := conn.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+
+	var n int
+	if err := tx.QueryRowContext(ctx, `SELECT $1::int`, []byte("1234")).Scan(&n); err != nil || n != 1234 {
+		return err
+	}
+	return errMixesStatements
+}

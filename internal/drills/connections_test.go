@@ -52,10 +52,10 @@ func killSessions(r *rig, hold func()) {
 // behind on the server, and every statement that is canceled, is the library's doing.
 func dropDeadlines(r *rig) { r.config.Timeout = 0 }
 
-// expectSilence gives a plain pool of lib/pq room to lose connections. That driver never returns
+// expectSilence gives a bare pool of lib/pq room to lose connections. That driver never returns
 // from a silent connection, so the program's own queries would lose the whole pool for good.
 func expectSilence(r *rig) {
-	if r.setup.driver == "postgres" && r.setup.pool != "router" {
+	if r.setup.driver == "postgres" && r.setup.pool != "router" && !r.wrapsLibPQ() {
 		r.config.MayHang = true
 		r.config.IdleTime = time.Second
 		r.config.BusyConns = 0

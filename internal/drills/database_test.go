@@ -123,8 +123,10 @@ func (d *database) appSource(addr string) string {
 	if len(d.poolers) == 0 {
 		return source
 	}
-	option := map[string]string{"pgx": "default_query_exec_mode=exec", "postgres": "binary_parameters=yes"}
-	return strings.Replace(source, "/app?", "/app0?", 1) + "&" + option[d.setup.driver]
+	if d.setup.driver == "pgx" {
+		source += "&default_query_exec_mode=exec"
+	}
+	return strings.Replace(source, "/app?", "/app0?", 1)
 }
 
 // readerSource returns the data source of a user who cannot write.

@@ -141,6 +141,12 @@ func (n *node) connects() bool {
 	return available && !needsOwnPools && !keepsOpen
 }
 
+// wrapsLibPQ reports whether ha.Connect corrects lib/pq on all nodes of the run.
+func (r *rig) wrapsLibPQ() bool {
+	node := node{rig: r}
+	return r.setup.driver == "postgres" && r.version == current && !r.mixed && node.connects()
+}
+
 // databaseHost is the name that the program resolves by itself.
 const databaseHost = "database.test"
 
@@ -153,6 +159,9 @@ func (n *node) source(addr string) string {
 		addr = net.JoinHostPort(databaseHost, port)
 	}
 	source := r.db.appSource(addr)
+	if len(r.db.poolers) > 0 && r.setup.driver == "postgres" && r.version != current {
+		source += "&binary_parameters=yes" // as the manuals of the releases ask
+	}
 	withTimeout := func(d time.Duration) string {
 		return source + fmt.Sprintf(r.db.either("&connect_timeout=%.0f", "?timeout=%.0fs"), d.Seconds())
 	}

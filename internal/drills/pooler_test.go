@@ -33,6 +33,10 @@ func bypassPooler(r *rig) {
 	dropDeadlines(r)
 	separatePaths(r)
 	r.setup.twoPools = true
+
+	// Connect cannot bypass a pooler, and a bare pool of lib/pq is refused behind one.
+	r.setup.pool = "router"
+	r.config.Pool = "router"
 	r.history.MaxSessions = len(nodeNames) * r.setup.maxSessions()
 }
 

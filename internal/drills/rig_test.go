@@ -168,7 +168,7 @@ func (r *rig) startServers(e event) {
 	r.history = laws.History{
 		Nodes: nodeNames, Web: webNames, Subscribers: slices.Concat(webNames, []string{slowSubscriber}),
 		MaxSessions: len(nodeNames) * s.maxSessions(), KeepsAbandoned: s.driver == "mysql", Shares: s.shares(),
-		RepeatsWrites: s.pool != "router", ReusesClosed: s.driver == "pgx" && s.pool == "",
+		ReusesClosed: s.driver == "pgx" && s.pool == "",
 	}
 
 	if s.redis {
@@ -178,6 +178,7 @@ func (r *rig) startServers(e event) {
 	if e.prepare != nil {
 		e.prepare(r)
 	}
+	r.history.RepeatsWrites = r.setup.pool != "router" && !r.wrapsLibPQ()
 }
 
 // startNodes starts the nodes, and waits until every part works and passes its check. The first

@@ -66,7 +66,7 @@ var setups = []setup{
 		events: "killed-sessions silence demotion lost-host kill deploy",
 	},
 	{
-		name: "pgbouncer", server: "postgres", driver: "postgres", poolers: 1,
+		name: "pgbouncer", server: "postgres", driver: "postgres", twoPools: true, connects: true, poolers: 1,
 		events: "read-lock alter killed-sessions full-pooler paused-pooler restart cut-in-fence",
 	},
 	{

@@ -124,6 +124,9 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 // slog.Default. It returns an error that waiting cannot cure, such as a missing privilege or
 // database, a wrong password, unsupported SQL or a closed pool. If a login is refused while Lock is
 // already waiting, it allows ten seconds for a rotation of credentials.
+//
+// If the pool is full and frees no connection for 9 s, Lock continues on the background pool of an
+// ha.App. Without such a pool it returns an error, as TryLock always does.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, true) }
 
 // TryLock takes the mutex if it is free or its lease has expired, and otherwise returns an error
@@ -141,7 +144,11 @@ func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) { return m.lock(ctx,
 // lease has expired. The result is for diagnostics and routing: it may be outdated by the time it
 // is returned.
 func (m *Mutex) Owner(ctx context.Context) (string, error) {
-	owner, err := m.contender(clock{}).Owner(ctx)
+	var owner string
+	err := connbudget.Abortable(ctx, m.db, func(ctx context.Context) (err error) {
+		owner, err = m.contender(clock{}).Owner(ctx)
+		return err
+	})
 	if err != nil {
 		return "", fmt.Errorf("election: owner of %q: %w", m.name, err)
 	}
@@ -170,7 +177,16 @@ func (m *Mutex) contender(c clock) *lease.Contender {
 func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 	clock := clock{start: time.Now()}
 	for {
-		g, err := m.acquire(ctx, m.contender(clock), wait)
+		var g *lease.Grant
+		err := connbudget.Abortable(ctx, m.db, func(ctx context.Context) (err error) {
+			g, err = m.acquire(ctx, m.contender(clock), wait)
+			return err
+		})
+		if wait && connbudget.IsFrozen(err) && connbudget.HasBackground(m.db) {
+			// Programs end at an error of Lock, and an outage can freeze their pool too.
+			ctx = connbudget.WithTask(ctx, "lock")
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("election: lock %q: %w", m.name, err)
 		}
@@ -282,7 +298,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 				m.noteAttempt(err)
 				return nil, err
 			}
-			err = applyMigrations(ctx, m.db)
+			err = applyMigrations(ctx, connbudget.For(ctx, m.db))
 		}
 
 		// A mutex that is held is no failure of the database.

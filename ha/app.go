@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/cluster/kv"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/serving"
@@ -198,6 +199,7 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 	if a.db, err = nines.WrapDB(ctx, pool); err != nil {
 		return a.source.explain(err)
 	}
+	connbudget.SetLogger(a.db, a.log)
 
 	if routed {
 		a.pools = []any{router}

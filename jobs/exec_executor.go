@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/scheduler"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -161,6 +162,9 @@ func (x *executor) submit(res result) {
 	}
 }
 
+// frozenPoolBackoff is how long a job waits after it has failed on a pool that others keep frozen.
+const frozenPoolBackoff = 5 * time.Second
+
 // classify sets the outcome from the worker's error and the cause of its context. It keeps only the
 // text of the error, so that the recorder never calls the application's code.
 func (res *result) classify(err, cause error) {
@@ -193,6 +197,11 @@ func (res *result) classify(err, cause error) {
 		res.err = errors.New(v.Error())
 	case err == errUncommitted:
 		res.fail()
+	case cause == nil && connbudget.HeldByOthers(err):
+		// A worker whose own transaction has frozen the pool has freed a connection by now.
+		res.outcome = store.OutSnoozed
+		res.delay = frozenPoolBackoff
+		res.err = nil
 	default:
 		if cause != nil {
 			err = errors.Join(cause, err)

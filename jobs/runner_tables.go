@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/migrate"
 )
 
@@ -50,15 +51,25 @@ func (t *tables) await(ctx context.Context) error {
 		return nil
 	}
 
-	if ctx.Err() == nil {
-		m := t.start(context.WithoutCancel(ctx))
-		select {
-		case <-m.done:
-			return m.err
-		case <-ctx.Done():
-		}
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("jobs: wait for the migrations: %w", err)
 	}
-	return fmt.Errorf("jobs: wait for the migrations: %w", ctx.Err())
+
+	hasRoom := connbudget.HasRoom(t.db) // before the migration takes a connection
+	m := t.start(context.WithoutCancel(ctx))
+	if hasRoom {
+		return m.wait(ctx)
+	}
+	return connbudget.Abortable(ctx, t.db, m.wait)
+}
+
+func (m *migration) wait(ctx context.Context) error {
+	select {
+	case <-m.done:
+		return m.err
+	case <-ctx.Done():
+		return fmt.Errorf("jobs: wait for the migrations: %w", ctx.Err())
+	}
 }
 
 // start returns the migration that is in progress, and starts one if there is none.

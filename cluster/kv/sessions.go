@@ -2,9 +2,11 @@ package kv
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/expiring"
 )
 
@@ -48,21 +50,15 @@ func (s *SessionStore) AllCtx(ctx context.Context) (map[string][]byte, error) {
 	end := []byte(v.namespace + "\x01")
 
 	_, err := v.run(ctx, "list sessions", v.repeatable, func(q expiring.Querier) (bool, error) {
-		rows, err := q.QueryContext(ctx, v.sql.list, first, end)
-		if err != nil {
-			return false, err
-		}
-		defer rows.Close()
-
-		// The statement may be repeated, so each attempt starts with an empty map.
-		for clear(all); rows.Next(); {
+		clear(all) // The statement may be repeated.
+		return true, connbudget.Query(ctx, q, v.sql.list, []any{first, end}, func(rows *sql.Rows) error {
 			var name, data []byte
 			if err := rows.Scan(&name, &data); err != nil {
-				return false, err
+				return err
 			}
 			all[string(name[len(first):])] = data
-		}
-		return true, rows.Err()
+			return nil
+		})
 	})
 
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/serving"
 )
 
@@ -54,6 +55,11 @@ func Open(ctx context.Context, pool *pgxpool.Pool, name string, opts *ha.Options
 	}
 
 	db := stdlib.OpenDBFromPool(pool)
+	connbudget.Reveal(db, func() (acquired int64, hasRoom bool) {
+		s := pool.Stat()
+		return s.AcquireCount(), s.AcquiredConns() < s.MaxConns()
+	})
+
 	o.BackgroundDB = stdlib.OpenDBFromPool(background)
 	closePools := func() error {
 		defer closeInTime(background)

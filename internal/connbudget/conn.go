@@ -83,11 +83,12 @@ type borrowerKey struct{}
 
 // NoteBorrowing records whether the call with ctx waits for a connection or for a master, and
 // returns the previous state. A router's sql.Conn borrows a connection only in its first call,
-// which the server cannot list until then.
+// which the server cannot list until then. Call also learns of the wait in this way.
 func NoteBorrowing(ctx context.Context, borrowing bool) (was bool) {
+	was = noteWait(ctx, borrowing)
 	c, ok := ctx.Value(borrowerKey{}).(*Conn)
 	if !ok {
-		return false
+		return was
 	}
 
 	if !borrowing {

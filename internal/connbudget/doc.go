@@ -131,6 +131,13 @@
 // of its task, for a permit, and for the pool. A parked connection keeps its permit, which bounds
 // what a locked table costs. A statement of a Share needs no permit, so it never waits for polls.
 //
+// # A frozen pool
+//
+// A pool is frozen if it is full and no connection changes hands for 9 s, as when each of its
+// transactions waits for a second connection. The statements that a part sends for a call of the
+// program therefore wait through Take or Call. After a second, the call joins the monitor of its
+// pool, which tells a frozen pool from a busy one, and then fails all waiting calls at once.
+//
 // # Locking
 //
 // One mutex, mu, guards the budgets of all pools. It is never held while waiting for a database.
@@ -155,6 +162,8 @@
 //	parking.go        the parked connections, and the errors of late statements
 //	probe.go          the probe, and what follows from its result
 //	queue.go          the probe's wait in the queue of a pooler
+//	wait.go           the program's calls that wait for a connection
+//	frozen.go         the monitor that ends those calls
 //	driver.go         recognizing and closing a driver's connection
 //	sever.go          ending the program's calls on a silent lib/pq connection
 package connbudget

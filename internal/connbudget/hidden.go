@@ -3,6 +3,7 @@ package connbudget
 import (
 	"context"
 	"database/sql"
+	"log/slog"
 	"runtime"
 	"time"
 	"weak"
@@ -32,6 +33,11 @@ type hiddenLimit struct {
 	backoff time.Duration
 	retryAt time.Time
 	running chan struct{} // closed when the measurement in flight ends; nil if there is none
+
+	// These serve the monitors of any *sql.DB, and outlast them.
+	pool     HiddenPool   // see Reveal
+	log      *slog.Logger // see SetLogger
+	loggedAt time.Time
 }
 
 var hidden = map[weak.Pointer[sql.DB]]*hiddenLimit{} // guarded by mu

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"io"
 	"time"
+
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // IsLibPQ reports whether the driver's connection is lib/pq's.
@@ -16,48 +18,75 @@ func IsLibPQ(conn *sql.Conn) bool { return socketOf(conn) != nil }
 // themselves, whereas lib/pq keeps waiting on a silent connection, so Checkout then closes its socket.
 // The caller calls release in place of the connection's Close method.
 func Checkout(ctx context.Context, db DB) (conn *sql.Conn, release func(), err error) {
-	if conn, err = db.Conn(ctx); err != nil {
+	if conn, err = Take(ctx, db); err != nil {
 		return nil, nil, err
 	}
+	return conn, severAtEnd(ctx, conn), nil
+}
+
+// severAtEnd implements Checkout for a connection that has been taken.
+func severAtEnd(ctx context.Context, conn *sql.Conn) (release func()) {
 	socket := socketOf(conn)
 	if socket == nil {
-		return conn, func() { _ = conn.Close() }, nil
+		return func() { _ = conn.Close() }
 	}
 
 	stop := context.AfterFunc(ctx, func() { sever(socket) })
-	return conn, func() {
+	return func() {
 		if stop() {
 			_ = conn.Close()
 		} else {
 			Discard(conn)
 		}
-	}, nil
+	}
 }
 
-// sendForProgram calls send, which begins one statement of the program. The caller calls release
-// when it has read the result, even after an error.
-func (p Pool) sendForProgram(ctx context.Context, send func(Querier) error) (release func(), err error) {
-	if !p.LibPQ || p.Wrapped() {
-		return func() {}, send(p.DB.(Querier))
+// sendForProgram calls send, which runs one statement that Governs does not cover and reads its
+// result. send reports whether the driver has accepted the statement, after which it is not repeated.
+func (p Pool) sendForProgram(ctx context.Context, send func(context.Context, Querier) (began bool, err error)) error {
+	// A wrapper must see the statement, and a router repeats it across a failover only on its pool.
+	sendOnPool := func() error {
+		return Call(ctx, p.DB, func(ctx context.Context) error {
+			if p.Wrapped() && HasRoom(p.DB) {
+				noteWait(ctx, false) // A wrapper reports nothing, and a slow statement must go on.
+			}
+			_, err := send(ctx, p.DB.(Querier))
+			return err
+		})
+	}
+	if _, isMaster := p.DB.(serving.RoutedMaster); isMaster || p.Wrapped() || RouterOf(p.DB) != nil {
+		return sendOnPool()
 	}
 
 	retries := closedRetries
 	for n := 0; ; n++ {
-		conn, release, err := Checkout(ctx, p.DB)
+		conn, err := Take(ctx, p.DB)
 		if err != nil {
-			return func() {}, err
+			return err
+		}
+		if routerOfConn(conn) != nil {
+			_ = conn.Close()
+			return sendOnPool()
 		}
 
-		err = send(conn)
-		if !errors.Is(err, driver.ErrBadConn) || n == retries {
-			return release, err
+		began, err := p.sendOn(ctx, conn, send)
+		if began || !errors.Is(err, driver.ErrBadConn) || n == retries {
+			return err
 		}
-
-		release()
 		if n == 0 {
 			retries += stats(p.DB).Idle
 		}
 	}
+}
+
+// sendOn calls send with conn, and releases that.
+func (p Pool) sendOn(ctx context.Context, conn *sql.Conn, send func(context.Context, Querier) (bool, error)) (bool, error) {
+	if p.LibPQ {
+		defer severAtEnd(ctx, conn)()
+	} else {
+		defer conn.Close()
+	}
+	return send(ctx, conn)
 }
 
 // sever closes the socket of a lib/pq connection whose statement has just been canceled. The driver

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/duty"
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout"
@@ -202,12 +203,12 @@ func (o *Outbox) Publish(
 // Flush needs a running hub. In a process that only publishes, it fails after ten seconds.
 func (o *Outbox) Flush(ctx context.Context, topics ...string) error {
 	p := newPass(o, topics)
-	err := errors.Join(p.run(ctx), p.refusal)
+	err := errors.Join(connbudget.Abortable(ctx, o.cfg.DB, p.run), p.refusal)
 
 	o.mu.Lock()
 	running := o.running
 	o.mu.Unlock()
-	if !running {
+	if !running && !connbudget.IsFrozen(err) {
 		err = errors.Join(err, o.record(ctx))
 	}
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/serving"
 )
@@ -24,7 +25,7 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	// driver.
 	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
 		// Only the router's pool waits for the next master in a switchover.
-		if err := s.onLiveConn(ctx, fn); !s.demoted(err) || !s.hasRouter(ctx) {
+		if err := s.onLiveConn(ctx, fn); !s.demoted(err) || !s.awaitsMasters(ctx) {
 			return err
 		}
 	}
@@ -34,7 +35,11 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 
 // onLiveConn calls fn on a single connection, on which database/sql repeats nothing.
 func (s *Store) onLiveConn(ctx context.Context, fn func(*Store) error) error {
-	conn, err := s.liveConn(ctx)
+	var conn *sql.Conn
+	err := connbudget.Call(ctx, s.db, func(ctx context.Context) (err error) {
+		conn, err = s.liveConn(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -43,15 +48,28 @@ func (s *Store) onLiveConn(ctx context.Context, fn func(*Store) error) error {
 }
 
 // hasRouter reports whether the database is a dbrouter.Master, or wraps a handle of a router.
-func (s *Store) hasRouter(ctx context.Context) (ok bool) {
+func (s *Store) hasRouter(ctx context.Context) (bool, error) {
 	if _, ok := s.db.(serving.RoutedMaster); ok {
-		return true
+		return true, nil
 	}
 
-	if conn, err := s.db.Conn(ctx); err == nil {
-		defer conn.Close()
-		_ = conn.Raw(func(c any) error { _, ok = c.(serving.RoutedConn); return nil })
+	conn, err := connbudget.Take(ctx, s.db)
+	if err != nil {
+		return false, err
 	}
+	defer conn.Close()
+	return isRouted(conn), nil
+}
+
+// awaitsMasters is hasRouter for callers that have an error of their own to return.
+func (s *Store) awaitsMasters(ctx context.Context) bool {
+	ok, _ := s.hasRouter(ctx)
+	return ok
+}
+
+// isRouted reports whether conn comes from a handle of a router.
+func isRouted(conn *sql.Conn) (ok bool) {
+	_ = conn.Raw(func(c any) error { _, ok = c.(serving.RoutedConn); return nil })
 	return ok
 }
 
@@ -66,7 +84,11 @@ func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (
 		n, err = s.exec(ctx, query, args...)
 		return err
 	}
-	if s.hasRouter(ctx) {
+	routed, err := s.hasRouter(ctx)
+	if connbudget.IsFrozen(err) {
+		return 0, err
+	}
+	if routed {
 		err = s.acrossSwitchover(ctx, func() error { return write(s) })
 		return n, s.markUnknownOutcome(ctx, err, false)
 	}
@@ -80,10 +102,11 @@ func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (
 
 // liveConn returns a connection that is not known to be dead, so that a database restart does not
 // give the next writes an unknown outcome. pgx checks idle connections itself, but lib/pq does not.
+// A router's handle takes its connection for the ping.
 func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
 	for tries := 1; ; tries++ {
-		conn, err := s.db.Conn(ctx)
-		if err != nil || s.db.DriverName() != "postgres" {
+		conn, err := connbudget.Take(ctx, s.db)
+		if err != nil || (s.db.DriverName() != "postgres" && !isRouted(conn)) {
 			return conn, err
 		}
 
@@ -125,6 +148,9 @@ func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) er
 
 // failedBeforeSending reports whether err claims that its statement was not sent.
 func failedBeforeSending(err error) bool {
+	if frozen, ok := errors.AsType[*connbudget.FrozenError](err); ok {
+		return frozen.Unsent
+	}
 	if errors.Is(err, driver.ErrBadConn) || dialect.NotSent(err) {
 		return true
 	}

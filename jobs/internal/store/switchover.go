@@ -25,7 +25,7 @@ func (s *Store) inTxAcrossSwitchover(ctx context.Context, fn func(tx *Store) err
 func (s *Store) acrossSwitchover(ctx context.Context, transact func() error) error {
 	err := transact()
 	for range maxSwitchovers {
-		if _, pool := s.on.(DB); !pool || !s.demoted(err) || !s.hasRouter(ctx) || !s.awaitMaster(ctx) {
+		if _, pool := s.on.(DB); !pool || !s.demoted(err) || !s.awaitsMasters(ctx) || !s.awaitMaster(ctx) {
 			break
 		}
 		err = transact()

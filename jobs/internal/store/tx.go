@@ -75,6 +75,14 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 		defer done()
 	}
 
+	if _, onPool := s.on.(DB); onPool {
+		return connbudget.Call(ctx, s.db, func(ctx context.Context) error { return s.beginAndRun(ctx, set, restore, fn) })
+	}
+	return s.beginAndRun(ctx, set, restore, fn)
+}
+
+// beginAndRun implements inTx on the pool, the connection or the transaction of s.
+func (s *Store) beginAndRun(ctx context.Context, set, restore string, fn func(tx *Store) error) error {
 	on, ok := s.on.(beginner)
 	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
 	idle := number(s.idleTimeout() / time.Second)
@@ -87,7 +95,7 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 
 	// The other dialects may have to clean the connection up after the transaction.
 	if _, pool := on.(DB); pool {
-		conn, err := s.db.Conn(ctx)
+		conn, err := connbudget.Take(ctx, s.db)
 		if err != nil {
 			return err
 		}
@@ -151,7 +159,10 @@ func begin(ctx context.Context, on beginner, opts *sql.TxOptions) (transaction, 
 	if conn, ok := on.(*connbudget.Conn); ok {
 		return conn.Begin(ctx, opts)
 	}
-	return on.BeginTx(ctx, opts)
+
+	tx, err := on.BeginTx(ctx, opts)
+	connbudget.NoteBorrowing(ctx, false)
+	return tx, err
 }
 
 // transact runs the statement first, and then fn, in one transaction.

@@ -1,0 +1,331 @@
+package connbudget
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+// A monitor counts ticks instead of reading the clock, so a pause of the process freezes no pool.
+const (
+	tick = time.Second
+	// frozenTicks is how long a pool may give no connection to anybody while a call waits. With the
+	// tick before a call joins the monitor, it is below the timeouts of the parts' own steps.
+	frozenTicks = 8
+	// quietTicks is how long a monitor relies on its waiters alone to show that the pool moves.
+	quietTicks = 2
+	// lingerTicks is how long a monitor outlasts its waiters, for HeldByOthers and for calls whose
+	// deadlines are shorter than frozenTicks.
+	lingerTicks = 3
+	// bidsPerTick and maxBids let the bids outnumber the other users of a pool; see monitor.
+	bidsPerTick, maxBids = 100, 600
+	// handOverTime is how long a connection that was released may take to reach a bid.
+	handOverTime = 250 * time.Millisecond
+	// logInterval is the least time between two log lines about one pool.
+	logInterval = time.Minute
+)
+
+const (
+	frozenCause = "the connection pool is full, and no connection has come free for 9s; " +
+		"callers may be waiting for a second connection while their transactions hold the first"
+	frozenRemedy = "inside a transaction, use EnqueueTx, SaveTx or WithTx, and make other calls before or " +
+		"after it; if the transactions are only long, run fewer at once, or raise MaxOpenConns or pool_max_conns"
+)
+
+// A FrozenError is the error of a call that has waited for a frozen pool.
+type FrozenError struct {
+	// Unsent is set if the call is known to have had no connection.
+	Unsent bool
+
+	monitor *monitor
+	thaws   uint64 // those of the monitor at the failure
+}
+
+func (*FrozenError) Error() string { return frozenCause + ": " + frozenRemedy }
+
+// IsFrozen reports whether err has a *FrozenError.
+func IsFrozen(err error) bool {
+	_, ok := errors.AsType[*FrozenError](err)
+	return ok
+}
+
+// HeldByOthers reports whether err has a *FrozenError whose pool is still frozen. If the caller that
+// got err has released all that it held, it has then had no part in the freeze.
+func HeldByOthers(err error) bool {
+	frozen, ok := errors.AsType[*FrozenError](err)
+	if !ok {
+		return false
+	}
+
+	time.Sleep(cpulag.Extend(handOverTime))
+	m := frozen.monitor
+	return !m.hasMoved() && m.thaws.Load() == frozen.thaws
+}
+
+// A monitor tells a frozen pool from a busy one while calls are waiting for it.
+//
+// The length of one wait shows nothing, because database/sql gives a free connection to a random
+// waiter, and a pgxpool has a queue of any length. The statistics of database/sql count abandoned
+// waits with the successful ones. The monitor therefore makes bids: it asks for so many connections
+// that one request is all but sure to get the next, which it returns at once.
+//
+// A pool that hides its limit counts its successes, and gets one bid, which shows that it is full.
+type monitor struct {
+	db     DB
+	key    any
+	served atomic.Uint64 // the waiters and bids that have got a connection
+	moves  atomic.Uint64 // the result of countMoves when the pool last moved
+	thaws  atomic.Uint64 // increases with each tick in which the pool moves, and at the monitor's end
+
+	waiters map[*waiter]bool // guarded by mu
+}
+
+var monitors = map[any]*monitor{} // by Key; guarded by mu
+
+// joinMonitor adds w to the monitor of its pool, which it starts if necessary.
+func joinMonitor(w *waiter) *monitor {
+	db := handleOf(w.db)
+	key := Key(db)
+	mu.Lock()
+	defer mu.Unlock()
+
+	m := monitors[key]
+	if m == nil {
+		m = &monitor{db: db, key: key, waiters: map[*waiter]bool{}}
+		monitors[key] = m
+		go m.run() // ends soon after the last waiter has left
+	}
+	m.waiters[w] = true
+	return m
+}
+
+// handleOf returns the handle of a router's master, and any other pool as it is.
+func handleOf(db DB) DB {
+	if master, ok := db.(serving.RoutedMaster); ok {
+		return master.DB()
+	}
+	return db
+}
+
+func (m *monitor) leave(w *waiter, served bool) {
+	if served {
+		m.served.Add(1)
+	}
+
+	mu.Lock()
+	defer mu.Unlock()
+	delete(m.waiters, w)
+}
+
+// run watches the pool until no call has waited for lingerTicks.
+func (m *monitor) run() {
+	defer m.thaws.Add(1)
+	router := m.findRouter()
+	var open bids
+	defer open.withdraw()
+	m.moves.Store(m.countMoves())
+
+	quiet := 0 // the ticks since the pool has moved
+	for alone := 0; ; {
+		time.Sleep(tick)
+		waiters, ended := m.waitersOrEnd(alone >= lingerTicks)
+		if ended {
+			return
+		}
+		alone++
+		if len(waiters) > 0 {
+			alone = 0
+		}
+
+		wanted := m.bidsWanted(router, open.n)
+		if wanted == 0 || m.hasMoved() {
+			open.withdraw()
+			m.thaws.Add(1)
+			m.moves.Store(m.countMoves())
+			quiet = 0
+			continue
+		}
+
+		quiet++
+		if quiet >= quietTicks {
+			open.raise(m, wanted)
+		}
+		if quiet >= frozenTicks && len(waiters) > 0 {
+			m.fail(waiters)
+			quiet = 0
+		}
+	}
+}
+
+// waitersOrEnd returns the waiters. If there are none and mayEnd is set, it retires the monitor.
+func (m *monitor) waitersOrEnd(mayEnd bool) (waiters []*waiter, ended bool) {
+	mu.Lock()
+	defer mu.Unlock()
+	if mayEnd && len(m.waiters) == 0 {
+		delete(monitors, m.key)
+		return nil, true
+	}
+	return slices.Collect(maps.Keys(m.waiters)), false
+}
+
+// findRouter returns the router of the pool, or nil. A router's handle has no limit of its own, and
+// gives a sql.Conn at once.
+func (m *monitor) findRouter() Router {
+	if router := RouterOf(m.db); router != nil || stats(m.db).MaxOpenConnections > 0 || KeepsNoneIdle(m.db) {
+		return router
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), tick)
+	defer cancel()
+	conn, err := Connect(ctx, m.db)
+	if err != nil {
+		return nil
+	}
+	defer conn.Close()
+	return routerOfConn(conn)
+}
+
+// bidsWanted returns the number of bids that should follow open ones, or 0 if the pool is not full.
+func (m *monitor) bidsWanted(router Router, open int) int {
+	s := stats(m.db)
+	if router != nil {
+		s = router.MasterStats()
+	}
+
+	switch {
+	case s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections:
+		return min(open+bidsPerTick, maxBids)
+	case router == nil && (KeepsNoneIdle(m.db) || revealed(m.key) != nil) && !HasRoom(m.db):
+		return 1
+	}
+	return 0
+}
+
+// countMoves returns a number that increases when a connection is seen to change hands.
+func (m *monitor) countMoves() uint64 {
+	// A pool that keeps no idle connection counts each one that is returned to it.
+	n := m.served.Load() + uint64(stats(m.db).MaxIdleClosed)
+	if pool := revealed(m.key); pool != nil {
+		acquired, _ := pool()
+		n += uint64(acquired)
+	}
+	return n
+}
+
+func (m *monitor) hasMoved() bool { return m.countMoves() != m.moves.Load() }
+
+// fail ends all waiting calls. Ending one would free only its connection, which the next
+// transaction would take.
+func (m *monitor) fail(waiters []*waiter) {
+	err := FrozenError{monitor: m, thaws: m.thaws.Load()}
+	for _, w := range waiters {
+		w.fail(err)
+	}
+
+	mu.Lock()
+	h := hiddenLimitLocked(m.key)
+	log := cmp.Or(h.log, slog.Default())
+	due := h.loggedAt.IsZero() || time.Since(h.loggedAt) >= logInterval
+	if due {
+		h.loggedAt = time.Now()
+	}
+	mu.Unlock()
+
+	if due {
+		// A blocked log must not keep the monitor from ending the next freeze.
+		go log.Error("nines: the connection pool is frozen, and the calls that wait for it fail",
+			"calls", len(waiters), "cause", frozenCause, "remedy", frozenRemedy)
+	}
+}
+
+// bids are the open requests of a monitor.
+type bids struct {
+	n      int
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+// raise adds bids until there are n.
+func (b *bids) raise(m *monitor, n int) {
+	if b.n == 0 {
+		b.ctx, b.cancel = context.WithCancel(Housekeeping(context.Background()))
+	}
+	for ; b.n < n; b.n++ {
+		go m.bid(b.ctx, b.cancel) // ends when the bids are withdrawn
+	}
+}
+
+func (b *bids) withdraw() {
+	if b.n > 0 {
+		b.cancel()
+		b.n = 0
+	}
+}
+
+// bid asks for a connection. If it gets one, it withdraws the other bids before it returns that. An
+// error also shows that the pool is not frozen, because a bid fails only when its turn has come.
+func (m *monitor) bid(ctx context.Context, withdraw context.CancelFunc) {
+	conn, err := m.db.Conn(ctx)
+	if err == nil {
+		defer conn.Close()
+
+		// A router's handle takes a connection only now, and ends the wait at its query timeout.
+		for pending := routerOfConn(conn) != nil; pending; {
+			pending = errors.Is(conn.PingContext(ctx), context.DeadlineExceeded) && ctx.Err() == nil
+		}
+	}
+
+	if ctx.Err() == nil {
+		m.served.Add(1)
+		withdraw()
+	}
+}
+
+// SetLogger sets where a freeze of db is logged, unless it has a logger already.
+func SetLogger(db DB, log *slog.Logger) {
+	key := Key(db)
+	mu.Lock()
+	defer mu.Unlock()
+	h := hiddenLimitLocked(key)
+	h.log = cmp.Or(h.log, log)
+}
+
+// A HiddenPool reports how many connections have been taken from the pool behind a *sql.DB, and
+// whether that has one to give.
+type HiddenPool func() (acquired int64, hasRoom bool)
+
+// Reveal gives the statistics of the pool behind db. That pool then counts as moving even if only
+// its other users get connections.
+func Reveal(db *sql.DB, pool HiddenPool) {
+	mu.Lock()
+	defer mu.Unlock()
+	hiddenLimitLocked(db).pool = pool
+}
+
+// revealed returns the argument of Reveal for a result of Key, or nil.
+func revealed(key any) HiddenPool {
+	mu.Lock()
+	defer mu.Unlock()
+	return hiddenLimitLocked(key).pool
+}
+
+// HasRoom reports whether db is known to have a connection to give.
+func HasRoom(db DB) bool {
+	if isFull(db) {
+		return false
+	}
+	if pool := revealed(Key(db)); pool != nil {
+		_, hasRoom := pool()
+		return hasRoom
+	}
+	return stats(db).MaxOpenConnections > 0 && !KeepsNoneIdle(db)
+}

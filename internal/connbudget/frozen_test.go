@@ -1,0 +1,157 @@
+package connbudget_test
+
+import (
+	"context"
+	"database/sql"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// lineCounter is the destination of a log.
+type lineCounter struct{ atomic.Int32 }
+
+func (c *lineCounter) Write(b []byte) (int, error) {
+	c.Add(1)
+	return len(b), nil
+}
+
+// tracedDB is a wrapper of the program.
+type tracedDB struct{ *sql.DB }
+
+func programWrite(ctx context.Context, db connbudget.DB) error {
+	_, err := connbudget.Pool{DB: db, Dialect: dialect.MySQL}.ExecContext(ctx, "UPDATE t")
+	return err
+}
+
+func quietPool(t *testing.T, size int) (*sql.DB, *server, *lineCounter) {
+	db, s := newServer(t, size)
+	lines := new(lineCounter)
+	connbudget.SetLogger(db, slog.New(slog.NewTextHandler(lines, nil)))
+	return db, s, lines
+}
+
+// hold keeps a connection of db while fn runs.
+func hold(t *testing.T, db *sql.DB, fn func()) {
+	conn, err := db.Conn(t.Context())
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer conn.Close()
+	fn()
+}
+
+func TestCallsThatFreezeThePoolFailTogether(t *testing.T) {
+	for name, wrap := range map[string]func(*sql.DB) connbudget.DB{
+		"plain":   func(db *sql.DB) connbudget.DB { return db },
+		"wrapped": func(db *sql.DB) connbudget.DB { return tracedDB{db} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				db, _, lines := quietPool(t, 10)
+				began := time.Now()
+
+				var failed atomic.Int32
+				var all sync.WaitGroup
+				for range 30 {
+					all.Go(func() {
+						hold(t, db, func() {
+							time.Sleep(100 * time.Millisecond)
+							if connbudget.IsFrozen(programWrite(t.Context(), wrap(db))) {
+								failed.Add(1)
+							}
+						})
+					})
+				}
+
+				// Requests that give up change the pool's statistics, but do not move the pool.
+				all.Go(func() {
+					for range 40 {
+						ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+						_, _ = db.ExecContext(ctx, "SELECT 1")
+						<-ctx.Done()
+						cancel()
+					}
+				})
+
+				time.Sleep(9500 * time.Millisecond)
+				require.EqualValues(t, 10, failed.Load())
+				all.Wait()
+				require.Less(t, time.Since(began), 40*time.Second)
+				require.EqualValues(t, 1, lines.Load())
+				require.NoError(t, programWrite(t.Context(), wrap(db)))
+			})
+		})
+	}
+}
+
+func TestCallOutwaitsAPoolThatOnlyOthersMove(t *testing.T) {
+	for _, held := range []time.Duration{20 * time.Millisecond, 2 * time.Second, 7500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			db, _, lines := quietPool(t, 10)
+			var all sync.WaitGroup
+			for range 100 {
+				all.Go(func() {
+					for range 3 {
+						hold(t, db, func() { time.Sleep(held) })
+					}
+				})
+			}
+
+			synctest.Wait()
+			for range 3 {
+				require.NoError(t, programWrite(t.Context(), db), "connections are held for %v", held)
+			}
+			all.Wait()
+			require.Zero(t, lines.Load())
+		})
+	}
+}
+
+func TestSlowStatementOnTheOnlyConnectionGoesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s, _ := quietPool(t, 1)
+		for _, on := range []connbudget.DB{db, tracedDB{db}} {
+			s.set(&s.locked, true)
+			time.AfterFunc(time.Minute, func() { s.set(&s.locked, false) })
+			require.NoError(t, programWrite(t.Context(), on))
+		}
+	})
+}
+
+func TestHeldByOthersTellsWhoHasFrozenThePool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, _, _ := quietPool(t, 1)
+		var err error
+		hold(t, db, func() {
+			err = programWrite(t.Context(), db)
+			require.ErrorContains(t, err, "EnqueueTx")
+			require.True(t, connbudget.HeldByOthers(err))
+		})
+		require.False(t, connbudget.HeldByOthers(err))
+
+		time.Sleep(time.Minute)
+		require.False(t, connbudget.HeldByOthers(err))
+	})
+}
+
+func TestBackgroundWorkOutwaitsAFrozenPool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, _, _ := quietPool(t, 1)
+		go hold(t, db, func() { time.Sleep(time.Minute) })
+		synctest.Wait()
+
+		conn, err := connbudget.Take(connbudget.Housekeeping(t.Context()), db)
+		require.NoError(t, err)
+		conn.Close()
+	})
+}

@@ -110,7 +110,7 @@ func infoOf(j store.Job) Info {
 		Output:      j.Output,
 		Position:    j.Position,
 		Errors:      parseHistory(j.Errors),
-		OrderKey:    j.OrderKey,
+		OrderKey:    store.ExplicitOrderKey(j.OrderKey),
 		After:       store.ParseIDs(j.After),
 		Slot:        fromMicros(j.DueUS),
 		Created:     fromMicros(j.CreatedUS),

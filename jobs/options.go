@@ -57,7 +57,8 @@ type EnqueueOptions struct {
 	// excludes After and Batch.
 	//
 	// A running job is superseded instead: its attempt goes on, but the job is cancelled if it would
-	// need another. Add an OrderKey, or that attempt may end after the new job.
+	// need another. The new job starts when that attempt has ended. If the superseded job has an
+	// OrderKey, the new one gets it in place of its own.
 	Replace bool
 	// Debounce is Replace with a RunAt that lies this far ahead by the database's clock, at most 366
 	// days. The job thus runs once no further one with its UniqueKey has been enqueued for so long.
@@ -223,6 +224,10 @@ func (in preparedJob) row() store.NewJob {
 		MaxDelay:     o.MaxDebounce,
 		Tenant:       o.Tenant,
 		Batch:        o.Batch,
+	}
+
+	if j.Replace && j.OrderKey == "" {
+		j.OrderKey = store.ImplicitOrderKey(j.Kind, j.UniqueKey)
 	}
 
 	j.WhileWaiting = j.Replace || o.UniqueWhileWaiting

@@ -100,6 +100,9 @@ func (w *world) enqueue(kind string, o jobs.EnqueueOptions, tx bool) *job {
 
 func (w *world) enqueued(kind string, version int, o jobs.EnqueueOptions, id int64, err error) {
 	holder, replace := w.holder(kind, o.UniqueKey), o.Replace || o.Debounce > 0
+	if replace && o.OrderKey == "" {
+		o.OrderKey = impliedOrder + kind + " " + o.UniqueKey
+	}
 	duplicateOf := func(rule string, want int64) {
 		if id != want || !errors.Is(err, jobs.ErrDuplicate) {
 			violate(rule, want, "has the key, but Enqueue returned %d, %v", id, err)
@@ -117,6 +120,12 @@ func (w *world) enqueued(kind string, version int, o jobs.EnqueueOptions, id int
 		}
 		if holder.UniqueKey = ""; replace {
 			holder.lostKey = o.UniqueKey
+			if holder.shownOrderKey() != "" {
+				o.OrderKey = holder.OrderKey
+			} else if holder.OrderKey != o.OrderKey {
+				holder.OrderKey = o.OrderKey
+				holder.turn = fact{possible: true, certain: true}
+			}
 		}
 		w.add(id, kind, version, o)
 	case replace:

@@ -3,6 +3,7 @@ package model_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/jobs"
@@ -95,6 +96,16 @@ func (j *job) running() bool {
 func (j *job) unfinished() bool { return j.waiting() || j.running() }
 func (j *job) succeeded() bool  { return j.state == jobs.StateSucceeded || j.state == jobs.StateWarning }
 func (j *job) suspect() bool    { return j.crashes >= 2 }
+
+// impliedOrder begins the order key that the jobs which replace each other share by default.
+const impliedOrder = "implied "
+
+func (j *job) shownOrderKey() string {
+	if strings.HasPrefix(j.OrderKey, impliedOrder) {
+		return ""
+	}
+	return j.OrderKey
+}
 
 func (j *job) sharesLimit(o *job) bool {
 	return o != j && j.LimitKey != "" && o.LimitKey == j.LimitKey && o.kind == j.kind

@@ -13,7 +13,7 @@ func TestRandomRunsFindErrorsInTheSource(t *testing.T) {
 		{"replaced job runs again", lockstep, "want cancelled",
 			"replace.go", "j.Replace && loser != 0", "false && loser != 0"},
 		{"replaced job holds up its order key", lockstep, "want cancelled",
-			"replace.go", "j.Replace && loser != 0", `j.Replace && loser != 0 && j.OrderKey == ""`},
+			"replace.go", "j.Replace && loser != 0", `j.Replace && loser != 0 && ExplicitOrderKey(j.OrderKey) == ""`},
 		{"members overtake CloseBatch", concurrent, "is still open",
 			"batch.go", "`+gate+`", "`+gate[:0]+`"},
 		{"change behind a checkpoint is dropped", lockstep, "has a checkpoint",

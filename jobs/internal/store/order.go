@@ -9,8 +9,9 @@ import (
 )
 
 // The values of the column order_turn, named {has_turn} and {in_line} in statements. At most one
-// unfinished job of an order key has the turn, and the others are Blocked. The job with the turn is
-// an ordinary job to every release. The column becomes NULL when a job ends, or some time later.
+// unfinished job of an order key has the turn, and the others are Blocked; joinLine makes the one
+// exception. The job with the turn is an ordinary job to every release. The column becomes NULL when
+// a job ends, or some time later.
 const (
 	hasTurn = 1
 	inLine  = 2

@@ -26,7 +26,8 @@ func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error
 		return 0, err
 	}
 
-	var loser int64 // the job that has lost the key
+	var loser int64       // the job that has lost the key
+	var loserOrder string // its order key
 	for range 100 {
 		h, err := s.lockHolder(ctx, id, j)
 		if err != nil {
@@ -43,10 +44,17 @@ func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error
 				return 0, err
 			}
 			loser = id
+			loserOrder = h.orderKey
+			if j.Replace && h.keepsOrderKey() {
+				j.OrderKey = h.orderKey
+			}
 		}
 
 		if id, err = s.insertOne(ctx, j); err == nil && j.Replace && loser != 0 {
 			err = s.Attempts().supersede(ctx, loser, j.UniqueKey) // only now, since the caller may commit after an error
+			if err == nil && loserOrder != j.OrderKey {
+				err = s.Attempts().joinLine(ctx, loser, j.OrderKey)
+			}
 		}
 		if !errors.Is(err, ErrDuplicate) {
 			return id, err
@@ -65,6 +73,15 @@ type keyHolder struct {
 	// starved is set if callers queue for its lock after its longest wait. Runners skip locked rows,
 	// so it may never start unless it loses the key as if it had.
 	starved bool
+
+	orderKey string
+}
+
+// keepsOrderKey reports whether other jobs may rely on the holder's place in its line, so that its
+// successor has to join that line. Otherwise the holder joins the line of its successor.
+func (h keyHolder) keepsOrderKey() bool {
+	waitsInLine := h.orderKey != "" && h.state == Blocked
+	return waitsInLine || ExplicitOrderKey(h.orderKey) != ""
 }
 
 // lockHolder locks the job id, which had the key of j, unless id is 0.
@@ -72,9 +89,9 @@ func (s Inserts) lockHolder(ctx context.Context, id int64, j NewJob) (keyHolder,
 	h := keyHolder{state: Done}
 	overdue := false
 	lock := func(mode string) error {
-		return s.one(ctx, `SELECT state, position<>'', run_us<={start} AND `+waitStart+`+?<={start}
+		return s.one(ctx, `SELECT state, COALESCE(order_key,''), position<>'', run_us<={start} AND `+waitStart+`+?<={start}
 			FROM {by_id} WHERE id=? AND unique_key IS NOT NULL `+mode,
-			[]any{j.MaxDelay.Microseconds(), id}, &h.state, &h.resumes, &overdue)
+			[]any{j.MaxDelay.Microseconds(), id}, &h.state, &h.orderKey, &h.resumes, &overdue)
 	}
 
 	if id == 0 {

@@ -2,6 +2,8 @@ package store
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"strings"
 )
 
@@ -9,6 +11,33 @@ import (
 // but the job is cancelled wherever it would return to its queue, or its arguments could be applied
 // after the new ones. The mark is an event that keeps the key, and lasts until the job is retried or
 // deleted. Earlier releases ignore it, whereas some of them fail on a new value in the job's row.
+//
+// The new job must also wait for that attempt, so the two share an order key, which every release
+// obeys. A job with Replace and without an OrderKey gets an implicit one.
+
+// implicitOrderPrefix begins an implicit order key. It and the hash are stored formats.
+const implicitOrderPrefix = "nines:replace:"
+
+// ImplicitOrderKey returns the order key of the jobs that replace each other under a unique key.
+func ImplicitOrderKey(kind, uniqueKey string) string {
+	sum := sha256.Sum256([]byte(kind + "\x00" + uniqueKey))
+	return implicitOrderPrefix + hex.EncodeToString(sum[:16])
+}
+
+// ExplicitOrderKey returns key, or "" if it is implicit.
+func ExplicitOrderKey(key string) string {
+	if strings.HasPrefix(key, implicitOrderPrefix) {
+		return ""
+	}
+	return key
+}
+
+// joinLine gives a locked job the order key of its successor. Unless the job is Blocked, it takes
+// the turn even if another job has that, and the successor waits for both.
+func (s Attempts) joinLine(ctx context.Context, id int64, orderKey string) error {
+	return s.run(ctx, `UPDATE nines_jobs SET order_key=?,
+		order_turn=CASE WHEN state={blocked} THEN {in_line} ELSE {has_turn} END WHERE id=?`, orderKey, id)
+}
 
 const supersededText = "replaced by a newer job with its unique key"
 

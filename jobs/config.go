@@ -99,6 +99,9 @@ type Config struct {
 	// key, a limit key, a tenant or dependencies. Use 10 ms to 1 s. 0 claims each job at once.
 	ClaimInterval time.Duration
 	// Keep is how long finished jobs are kept. 0 is 7 days, and the minimum is 1 min.
+	//
+	// If nodes differ, the longest time above 7 days applies, until a day after the last node with it
+	// has stopped. It covers the kinds that some node has a worker for, or all if its node has none.
 	Keep time.Duration
 	// KeepByState replaces Keep for the jobs that have ended in the given states, such as
 	// [StateFailed]. Every Runner deletes by its own values, so configure all alike.

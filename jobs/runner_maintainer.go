@@ -15,6 +15,20 @@ type maintainer struct {
 	*env
 	keep       time.Duration // Config.Keep
 	retentions []store.Retention
+	keepUS     map[string]int64 // the result of longKeeps
+	workers    *workerSet
+}
+
+// longKeeps returns, by state, the retentions in microseconds that exceed the default. Other nodes
+// obey only those, so a shorter one works even if it is set on a single node.
+func longKeeps(cfg Config) map[string]int64 {
+	long := map[string]int64{}
+	for _, state := range finishedStates {
+		if keep := cmp.Or(cfg.KeepByState[state], cfg.Keep); keep > defaultKeep {
+			long[state] = keep.Microseconds()
+		}
+	}
+	return long
 }
 
 // pruneLoop deletes old jobs until ctx ends.
@@ -31,8 +45,10 @@ func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error)
 		err = cmp.Or(err, failure)
 	}
 
-	for i := range m.retentions {
-		did(m.store.Control().Prune(ctx, &m.retentions[i]))
+	if err = m.spareKeptJobs(ctx); err == nil {
+		for i := range m.retentions {
+			did(m.store.Control().Prune(ctx, &m.retentions[i]))
+		}
 	}
 	did(m.store.Attempts().PruneProgress(ctx))
 	did(m.store.Batches().PruneMembers(ctx))
@@ -43,6 +59,16 @@ func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error)
 		return 20 * time.Millisecond, err
 	}
 	return m.times.prune, err
+}
+
+// spareKeptJobs tells the other nodes which jobs this one keeps for long, and learns the same of them.
+func (m *maintainer) spareKeptJobs(ctx context.Context) error {
+	_, kinds := m.workers.serves()
+	others, err := m.store.Control().ShareKeepRule(ctx, store.KeepRule{KeepUS: m.keepUS, Kinds: kinds})
+	if err != nil {
+		return err
+	}
+	return m.store.Control().Spare(ctx, m.retentions, others, kinds)
 }
 
 // indexLoop builds the indexes that the migration left out because the table was large.

@@ -138,7 +138,13 @@ func (r *Runner) wire() {
 		lines:         &resultLog{log: r.log},
 	}
 
-	r.maintainer = &maintainer{env: r.env, keep: r.cfg.Keep, retentions: store.Retentions(r.cfg.Keep, r.cfg.KeepByState)}
+	r.maintainer = &maintainer{
+		env:        r.env,
+		keep:       r.cfg.Keep,
+		retentions: store.Retentions(r.cfg.Keep, r.cfg.KeepByState),
+		keepUS:     longKeeps(r.cfg),
+		workers:    r.workers,
+	}
 	r.stats = &statsReader{
 		env:             r.env,
 		liveness:        r.liveness,

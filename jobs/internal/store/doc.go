@@ -18,6 +18,6 @@
 //	attempts      attempt.go, progress.go, finish.go, result.go, failure.go
 //	nodes         node.go, reserved.go, presence.go, bytelock_*.go, rescue.go
 //	schedules     schedule.go, slot.go
-//	management    bulk.go, cancel.go, retry.go, prune.go
+//	management    bulk.go, cancel.go, retry.go, prune.go, keep.go
 //	reports       list.go, candidates.go, browse.go, stats.go
 package store

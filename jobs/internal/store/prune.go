@@ -13,6 +13,8 @@ const pruneBatch, prunePage = 1000, 5000
 type Retention struct {
 	keep time.Duration
 	and  string // selects the jobs by outcome
+	// spared excludes the jobs that other nodes keep longer; see Spare.
+	spared string
 
 	// No such job ended before fromUS. Without it, each call of Prune would read all jobs that are
 	// kept longer. It lasts for an hour, because Prune passes over jobs that it cannot delete yet.
@@ -42,18 +44,19 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 		return false, err
 	}
 
-	if r.and == "" || now < r.resetUS || now > r.resetUS+time.Hour.Microseconds() {
+	selected := r.and + r.spared
+	if selected == "" || now < r.resetUS || now > r.resetUS+time.Hour.Microseconds() {
 		r.fromUS = 0
 		r.resetUS = now
 	}
 
 	var ids []int64
-	and := r.and
+	and := selected
 	cutoff := now - r.keep.Microseconds()
 
-	// A retention by outcome has to pass over the jobs that are kept longer, so the cutoff moves
+	// A retention of some jobs has to pass over those that are kept longer, so the cutoff moves
 	// back to the end of one page.
-	if r.and != "" {
+	if selected != "" {
 		and += withoutMembers
 		end, err := s.ids(ctx, `SELECT {order_done} FROM `+s.using("done")+` WHERE {done_us}<`+number(cutoff)+`
 		AND {order_done}>=`+number(r.fromUS)+` ORDER BY {order_done} LIMIT 1 OFFSET `+s.limit(prunePage))
@@ -97,7 +100,7 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)
-			AND state+0={done} AND done_us<`+number(cutoff)+r.and+`
+			AND state+0={done} AND done_us<`+number(cutoff)+selected+`
 			AND (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1) IS NULL {lock}`)
 		if err != nil || len(locked) == 0 {
 			return err

@@ -44,7 +44,7 @@
 // methods are safe for concurrent use.
 //
 // On SQLite, use a pool of one connection. A worker that holds a transaction must then use
-// EnqueueTx and SaveTx, because Enqueue and Save would wait for that connection.
+// EnqueueTx and SaveTx, because Enqueue and Save fail without a free connection.
 //
 // The [guide] shows the common tasks, and the [reference] has the failure modes and a comparison
 // with River. Package jobspgx supports pgx transactions, jobstest simulates time, and jobsprom has

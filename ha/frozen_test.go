@@ -3,6 +3,8 @@ package ha_test
 import (
 	"context"
 	"database/sql"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +19,7 @@ import (
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/ha/hapgx"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
@@ -248,4 +251,44 @@ func TestCallOutwaitsTheQueueOfAPgxpool(t *testing.T) {
 	release()
 	timing.Eventually(t, func() bool { return pool.Stat().AcquiredConns() == 4 })
 	require.NoError(t, app.Values().Set(ctx, "k", nil, time.Hour))
+}
+
+// The backlog keeps the pool full for 12 s. Only one of its jobs calls the library.
+func TestBacklogOnABusyPoolLosesNoAttempt(t *testing.T) {
+	test := func(t *testing.T, app *ha.App) {
+		const backlog = 50
+		var started atomic.Int32
+		states := runChores(t, app, backlog, func(ctx context.Context) error {
+			if started.Add(1) == backlog {
+				return app.Values().Set(ctx, "k", nil, time.Hour)
+			}
+
+			conn, err := app.DB().Conn(ctx)
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			_, err = conn.ExecContext(ctx, "SELECT 1")
+			time.Sleep(time.Second)
+			return err
+		})
+		require.Equal(t, map[string]int{jobs.StateSucceeded: backlog}, states)
+		require.EqualValues(t, backlog, started.Load())
+	}
+
+	t.Parallel()
+	t.Run("near", func(t *testing.T) { onEachPool(t, test) })
+	t.Run("20 ms away", func(t *testing.T) {
+		t.Parallel()
+		driver, dsn := lab.Database(t)
+		port := regexp.MustCompile(`port=(\d+)`).FindStringSubmatch(dsn)
+		link := must(faultnet.ListenProxy("127.0.0.1:" + port[1]))
+		t.Cleanup(link.Close)
+		link.SetDelay(10 * time.Millisecond)
+
+		far := strings.Replace(dsn, port[0], "port="+strings.TrimPrefix(link.Addr(), "127.0.0.1:"), 1)
+		app := connect(t, driver, far, nil)
+		app.DB().SetMaxOpenConns(4)
+		test(t, app)
+	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/serving"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // A monitor counts ticks instead of reading the clock, so a pause of the process freezes no pool.
@@ -23,8 +24,8 @@ const (
 	frozenTicks = 8
 	// quietTicks is how long a monitor relies on its waiters alone to show that the pool moves.
 	quietTicks = 2
-	// lingerTicks is how long a monitor outlasts its waiters, for HeldByOthers and for calls whose
-	// deadlines are shorter than frozenTicks.
+	// lingerTicks is how long a monitor outlasts its waiters while no bid has succeeded. That serves
+	// HeldByOthers, and calls whose deadlines are shorter than frozenTicks.
 	lingerTicks = 3
 	// bidsPerTick and maxBids let the bids outnumber the other users of a pool; see monitor.
 	bidsPerTick, maxBids = 100, 600
@@ -86,6 +87,9 @@ type monitor struct {
 	moves  atomic.Uint64 // the result of countMoves when the pool last moved
 	thaws  atomic.Uint64 // increases with each tick in which the pool moves, and at the monitor's end
 
+	wakeup     chan struct{}      // the monitor may be able to end
+	stopSearch context.CancelFunc // ends findRouter
+
 	waiters map[*waiter]bool // guarded by mu
 }
 
@@ -100,9 +104,12 @@ func joinMonitor(w *waiter) *monitor {
 
 	m := monitors[key]
 	if m == nil {
-		m = &monitor{db: db, key: key, waiters: map[*waiter]bool{}}
+		m = &monitor{db: db, key: key, wakeup: make(chan struct{}, 1), waiters: map[*waiter]bool{}}
 		monitors[key] = m
-		go m.run() // ends soon after the last waiter has left
+
+		var search context.Context
+		search, m.stopSearch = context.WithTimeout(context.Background(), tick)
+		go func() { m.run(m.findRouter(search)) }() // ends with its last waiter, or lingerTicks later
 	}
 	m.waiters[w] = true
 	return m
@@ -124,23 +131,40 @@ func (m *monitor) leave(w *waiter, served bool) {
 	mu.Lock()
 	defer mu.Unlock()
 	delete(m.waiters, w)
+	if len(m.waiters) == 0 {
+		m.stopSearch()
+		wake.Send(m.wakeup)
+	}
 }
 
-// run watches the pool until no call has waited for lingerTicks.
-func (m *monitor) run() {
+// run watches the pool while calls wait for it.
+func (m *monitor) run(router Router) {
 	defer m.thaws.Add(1)
-	router := m.findRouter()
 	var open bids
 	defer open.withdraw()
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
 	m.moves.Store(m.countMoves())
 
 	quiet := 0 // the ticks since the pool has moved
-	for alone := 0; ; {
-		time.Sleep(tick)
-		waiters, ended := m.waitersOrEnd(alone >= lingerTicks)
+	alone := 0 // the ticks since a call has waited
+	for {
+		ticked := false
+		select {
+		case <-ticker.C:
+			ticked = true
+		case <-m.wakeup:
+		}
+
+		stalled := open.n > 0 && !m.hasMoved()
+		waiters, ended := m.waitersOrEnd(!stalled || alone >= lingerTicks)
 		if ended {
 			return
 		}
+		if !ticked {
+			continue
+		}
+
 		alone++
 		if len(waiters) > 0 {
 			alone = 0
@@ -179,13 +203,11 @@ func (m *monitor) waitersOrEnd(mayEnd bool) (waiters []*waiter, ended bool) {
 
 // findRouter returns the router of the pool, or nil. A router's handle has no limit of its own, and
 // gives a sql.Conn at once.
-func (m *monitor) findRouter() Router {
+func (m *monitor) findRouter(ctx context.Context) Router {
 	if router := RouterOf(m.db); router != nil || stats(m.db).MaxOpenConnections > 0 || KeepsNoneIdle(m.db) {
 		return router
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), tick)
-	defer cancel()
 	conn, err := Connect(ctx, m.db)
 	if err != nil {
 		return nil
@@ -287,6 +309,7 @@ func (m *monitor) bid(ctx context.Context, withdraw context.CancelFunc) {
 	if ctx.Err() == nil {
 		m.served.Add(1)
 		withdraw()
+		wake.Send(m.wakeup)
 	}
 }
 

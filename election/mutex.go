@@ -177,9 +177,12 @@ func (m *Mutex) contender(c clock) *lease.Contender {
 func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 	clock := clock{start: time.Now()}
 	for {
+		contender := m.contender(clock)
+		contender.Endless = ctx.Done() == nil
+
 		var g *lease.Grant
 		err := connbudget.Abortable(ctx, m.db, func(ctx context.Context) (err error) {
-			g, err = m.acquire(ctx, m.contender(clock), wait)
+			g, err = m.acquire(ctx, contender, wait)
 			return err
 		})
 		if wait && connbudget.IsFrozen(err) && connbudget.HasBackground(m.db) {

@@ -31,6 +31,9 @@ const (
 // milliseconds.
 type Contender struct {
 	*Store
+	// Endless says that the caller's context can never end. The context of Try may derive from it.
+	Endless bool
+
 	pool   any // see connbudget.Key
 	holder string
 	clock  func() core.Now

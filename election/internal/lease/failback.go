@@ -42,7 +42,7 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 	}
 
 	last, canceled := sightings.tenure(c.pool)
-	c.watching = !valid && lastsUntil(ctx, c.began.Add(wait), canceled)
+	c.watching = !valid && c.lastsUntil(ctx, c.began.Add(wait), canceled)
 
 	known := !last.since.IsZero()
 	mustWait := c.watching || time.Since(last.since) < wait
@@ -73,11 +73,11 @@ func (c *Contender) excludesFailback(ctx context.Context, o observation, now tim
 
 // lastsUntil reports whether a call can be expected to outlast a wait that is over at end. canceled
 // says that this expectation has been wrong for an earlier call.
-func lastsUntil(ctx context.Context, end time.Time, canceled bool) bool {
+func (c *Contender) lastsUntil(ctx context.Context, end time.Time, canceled bool) bool {
 	deadline, bounded := ctx.Deadline()
 	switch {
 	case !bounded:
-		return !canceled || ctx.Done() == nil
+		return !canceled || c.Endless
 	case canceled:
 		return deadline.Sub(end) >= ampleMargin
 	}

@@ -124,6 +124,7 @@ func (w *world) enqueued(kind string, version int, o jobs.EnqueueOptions, id int
 				o.OrderKey = holder.OrderKey
 			} else if holder.OrderKey != o.OrderKey {
 				holder.OrderKey = o.OrderKey
+				holder.rekeyed = true
 				holder.turn = fact{possible: true, certain: true}
 			}
 		}

@@ -11,7 +11,8 @@
 //   - TestRandomRunsFindErrorsInTheSource expects the first two to fail on a patched store.
 //
 // The repair sweep is disabled unless a process can die between two statements, so a job that only
-// the sweep would release counts as stuck.
+// the sweep would release counts as stuck. The one exception is a job that supersedes a running one
+// with another order key.
 //
 // NINES_CHAOS=1 runs many seeds. A failure prints its seed and the history that led to it:
 //

@@ -70,6 +70,7 @@ type job struct {
 	since, finished time.Time // since is its creation or its last start
 	deleted         bool
 	lostKey         string // set while it is superseded
+	rekeyed         bool   // it has got another order key during this attempt
 	orphan          bool   // its node has crashed
 	fresh           bool   // no rule has delayed it, so it has been ready since it was enqueued
 

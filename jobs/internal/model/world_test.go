@@ -175,6 +175,14 @@ func (w *world) finish(n *node, o outcome) {
 		j.RunAt = w.now.Add(snoozeDelay)
 		j.giveBack()
 	}
+
+	// The node knows only the order key of its claim. This event imitates the sweep for the new one.
+	if j.rekeyed {
+		j.rekeyed = false
+		_, err := w.db.ExecContext(w.ctx, fmt.Sprint(`INSERT INTO nines_job_events (topic, job_id, order_key)
+			SELECT 1, 0, order_key FROM nines_jobs WHERE id=`, j.id))
+		must(err)
+	}
 	n.outcomes <- o
 	w.await(n)
 }

@@ -33,7 +33,8 @@ func ExplicitOrderKey(key string) string {
 }
 
 // joinLine gives a locked job the order key of its successor. Unless the job is Blocked, it takes
-// the turn even if another job has that, and the successor waits for both.
+// the turn even if another job has that, and the successor waits for both. The node of a running job
+// does not learn of the key, so SweepOrdered may have to release the successor.
 func (s Attempts) joinLine(ctx context.Context, id int64, orderKey string) error {
 	return s.run(ctx, `UPDATE nines_jobs SET order_key=?,
 		order_turn=CASE WHEN state={blocked} THEN {in_line} ELSE {has_turn} END WHERE id=?`, orderKey, id)

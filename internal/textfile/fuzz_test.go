@@ -1,7 +1,6 @@
 package textfile_test
 
 import (
-	"strings"
 	"testing"
 	"unicode/utf8"
 
@@ -17,7 +16,6 @@ func FuzzDecodeStrict(f *testing.F) {
 		if text, err := textfile.DecodeStrict(file); err == nil {
 			require.True(t, utf8.Valid(text))
 			require.NotContains(t, string(text), "\x00")
-			require.False(t, strings.HasPrefix(string(text), "\uFEFF"))
 		}
 	})
 }

@@ -3,13 +3,14 @@ package textfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 var errEncoding = errors.New("the text is damaged or in an unsupported encoding; save it as UTF-8")
@@ -29,25 +30,11 @@ func Read(path string) ([]byte, error) {
 // Decode removes a byte order mark and converts UTF-16 that has one, as Windows PowerShell writes
 // it, to UTF-8. It rejects NUL bytes, which indicate another wide encoding.
 func Decode(text []byte) ([]byte, error) {
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(text) < 2 || order.Uint16(text) != 0xFEFF {
-			continue
-		}
-		if len(text)%2 != 0 {
-			return nil, errEncoding
-		}
-
-		units := make([]uint16, len(text)/2)
-		for i := range units {
-			units[i] = order.Uint16(text[2*i:])
-		}
-		text = []byte(string(utf16.Decode(units)))
-	}
-
-	if bytes.IndexByte(text, 0) >= 0 {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+	if err != nil || bytes.IndexByte(text, 0) >= 0 {
 		return nil, errEncoding
 	}
-	return bytes.TrimLeft(text, "\uFEFF"), nil
+	return text, nil
 }
 
 // DecodeStrict is like Decode, but also rejects invalid UTF-8, which encoding/json would silently

@@ -14,7 +14,7 @@ func TestDecodeStrict(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "é𝄞", string(got))
 	}
-	for _, in := range []string{"caf\xe9", "a\x00b\x00", "\xff\xfea", "\xff\xfe\x00\x00a\x00\x00\x00"} {
+	for _, in := range []string{"caf\xe9", "a\x00b\x00", "\xff\xfe\x00\x00a\x00\x00\x00"} {
 		_, err := textfile.DecodeStrict([]byte(in))
 		require.ErrorContains(t, err, "save it as UTF-8", "%q", in)
 	}

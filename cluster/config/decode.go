@@ -203,7 +203,7 @@ func (s *setting) decode(raw json.RawMessage) (reflect.Value, error) {
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(v.Interface()); err != nil {
 		text := string(raw)
-		if s.needsMask {
+		if s.hasSecret {
 			text = "not of the right form"
 		} else if len(text) > 100 {
 			text = text[:100] + "…"

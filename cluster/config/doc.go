@@ -25,10 +25,9 @@
 //	`nines:"omitzero"`  not hashed while zero, so a new setting does not disturb a rolling upgrade
 //	`nines:"lenient"`   a value of the wrong type is no error, but counts as an accepted name
 //
-// A secret inside a setting is found by the JSON name of its field. If a type encodes itself as
-// text or under other names, tag the field that holds the whole value as secret. [Store.Settings]
-// then hides the value. Logs are redacted with [Store.Secrets], which lists a value that is encoded
-// as one string, but omits what a struct encodes as an array or under other names.
+// A field inside a setting can be secret too, and so can an embedded struct. If a type with a secret
+// field encodes itself, its whole value is secret. A type that encodes a secret as a placeholder can be
+// read from the file and the environment, but Save refuses to change its setting.
 //
 // An omitzero setting is also not hashed while its type, or that of a section around it, has a
 // method Unused() bool that returns true. Use that, and lenient, for names that an earlier version

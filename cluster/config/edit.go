@@ -133,7 +133,7 @@ func (e editor[T]) dryRun(ctx context.Context, base *state[T], fn func(*T) error
 func hideSecrets(values map[*setting]reflect.Value, text string) string {
 	var secrets []string
 	for set, value := range values {
-		secrets = secretsIn(secrets, tree(marshal(value.Interface())), set.typ, set.secret)
+		secrets = append(secrets, set.secretsIn(value)...)
 	}
 
 	// The longest come first, because one secret may contain another. An error may also have quoted
@@ -182,7 +182,7 @@ func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*sett
 		value, err := set.parseEdited(edit.Values[name], old)
 		if err != nil {
 			errs = append(errs, err)
-		} else if string(marshal(value.Interface())) != string(marshal(old.Interface())) {
+		} else if string(set.comparable(value)) != string(set.comparable(old)) {
 			change.New = edit.Redact(displayValue(set.masked(value)))
 			values[set] = value
 			changes = append(changes, change)
@@ -200,6 +200,8 @@ func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Val
 	switch {
 	case s.local:
 		return value, fmt.Errorf("%s is specific to each node: change that node's file or environment", s.name)
+	case len(s.unencoded(old)) > 0:
+		return value, errUnencoded(s)
 	case !json.Valid(raw):
 		return value, fmt.Errorf("%s is not valid JSON: give %s", s.name, describeType(s.typ))
 	case string(raw) == "null": // in the file, null would mean the default

@@ -59,13 +59,13 @@ func (sc *schema) fingerprint(v reflect.Value) fingerprint {
 			section = map[string]any{}
 			all[s.section] = section
 		}
-		section[s.name] = s.hashable(s.of(v))
+		section[s.name] = s.masked(s.of(v))
 
 		if s.hasSecret {
 			if hidden[s.section] == nil {
 				hidden[s.section] = map[string]any{}
 			}
-			hidden[s.section][s.name] = tree(marshal(s.of(v).Interface()))
+			hidden[s.section][s.name] = tree(s.comparable(s.of(v)))
 		}
 	}
 
@@ -140,7 +140,7 @@ func (sc *schema) renderGroup(b *bytes.Buffer, g *group, path []string, d *docum
 	for _, m := range g.fields {
 		if m.setting != nil {
 			if raw, ok := d.Values[m.setting.name]; ok {
-				put(m.name, raw)
+				put(m.name, m.setting.withUnits(raw))
 			}
 			continue
 		}

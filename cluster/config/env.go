@@ -138,6 +138,11 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 		u, _ := reflect.TypeAssert[encoding.TextUnmarshaler](reflect.New(t))
 		err = u.UnmarshalText([]byte(text))
 		v = u
+
+		// The encoding of u may be a placeholder. But a type with UnmarshalJSON may need another form.
+		if !reflect.PointerTo(t).Implements(jsonUnmarshaler) || len(s.unencoded(reflect.ValueOf(u))) > 0 {
+			v = text
+		}
 	case t.Kind() == reflect.String:
 		v = text
 		if !strings.Contains(text, "\n") {
@@ -170,7 +175,7 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 	}
 
 	switch {
-	case err != nil && s.needsMask:
+	case err != nil && s.hasSecret:
 		return nil, fmt.Errorf("%s is not of the right form: give %s", source, describeType(s.typ))
 	case err != nil:
 		return nil, fmt.Errorf("%s is %q: give %s", source, text, describeType(s.typ))

@@ -24,6 +24,8 @@ type versionFile struct {
 	history
 	At       time.Time
 	Replaced replacements `json:",omitempty"`
+	// Units says that the Save wrote a unit wherever one is needed. Releases before 0.2.0 wrote none.
+	Units bool
 }
 
 // maxFileSize keeps a wrong path, such as that of a database dump, from exhausting the memory.

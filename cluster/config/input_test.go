@@ -68,6 +68,7 @@ func TestSavedNanosecondsKeepTheirMeaning(t *testing.T) {
 	copied := path(t, read(t, file))
 	write(t, file, `{"Port": 1, "Service": {"Timeout": 30}}`)
 	require.NoError(t, s.Reload(t.Context()))
+	write(t, file, read(t, copied))
 	for _, p := range []string{file, copied} {
 		again, err := openTyped(t, p)
 		require.NoError(t, err)

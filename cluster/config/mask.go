@@ -19,21 +19,12 @@ func (s *setting) masked(v reflect.Value) any {
 	if s.secret {
 		return secretPlaceholder(v)
 	}
-	return mask(tree(marshal(v.Interface())), s.typ, jsonFields)
-}
-
-// hashable is like masked, but for the hashes that nodes compare and store. Those must be equal in
-// all releases, so it leaves a secret unmasked if hasSecret or hashedFields overlooks it.
-func (s *setting) hashable(v reflect.Value) any {
-	if s.secret {
-		return secretPlaceholder(v)
-	}
 
 	value := tree(marshal(v.Interface()))
 	if !s.hasSecret {
 		return value
 	}
-	return mask(value, s.typ, hashedFields)
+	return mask(value, s.typ)
 }
 
 func secretPlaceholder(v reflect.Value) string {
@@ -52,10 +43,9 @@ func secretPlaceholder(v reflect.Value) string {
 
 // A jsonField is a possible member of the JSON object that encodes a struct.
 type jsonField struct {
-	name    string
-	typ     reflect.Type
-	secret  bool
-	private bool // it is unexported and not embedded, so only a MarshalJSON method can encode it
+	name   string
+	typ    reflect.Type
+	secret bool
 }
 
 // jsonFields returns the fields of the struct type t, with those of the structs that it embeds.
@@ -81,81 +71,68 @@ func promotedFields(t reflect.Type, secret bool, outer []reflect.Type) (fields [
 		if f.Anonymous && slices.ContainsFunc(fields, func(g jsonField) bool { return g.secret && g.name == name }) {
 			continue
 		}
-
-		private := !f.IsExported() && !f.Anonymous
-		fields = append(fields, jsonField{name, f.Type, options.secret, private})
+		fields = append(fields, jsonField{name, f.Type, options.secret})
 	}
 	return fields
 }
 
-// hashedFields is jsonFields as the hashes have always seen them. It does not look into an embedded
-// pointer, and ignores the tag of an embedded struct.
-func hashedFields(t reflect.Type) (fields []jsonField) {
-	for f := range t.Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous && name == "" && isGroup(f.Type) {
-			fields = append(fields, hashedFields(f.Type)...)
-			continue
-		}
+// encodesSecret reports whether a value of type t can have a secret field, which may be unexported.
+func encodesSecret(t reflect.Type) bool { return hasSecretField(t, map[reflect.Type]bool{}) }
 
-		options, _ := tagOptions{}.with(f.Tag.Get("nines"), "")
-		fields = append(fields, jsonField{name: cmp.Or(name, f.Name), typ: f.Type, secret: options.secret})
-	}
-	return fields
-}
-
-// encodesSecret reports whether the JSON of a value of type t can have a secret field. It does not
-// follow private fields, which would lead it through the internals of other packages.
-func encodesSecret(t reflect.Type, seen []reflect.Type) bool {
-	if slices.Contains(seen, t) {
+func hasSecretField(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
 		return false
 	}
-	seen = append(seen, t)
+	seen[t] = true
 
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return encodesSecret(t.Elem(), seen)
+		return hasSecretField(t.Elem(), seen)
 	case reflect.Struct:
-		return slices.ContainsFunc(jsonFields(t), func(f jsonField) bool {
-			return f.secret || (!f.private && encodesSecret(f.typ, seen))
-		})
+		return slices.ContainsFunc(jsonFields(t), func(f jsonField) bool { return f.secret || hasSecretField(f.typ, seen) })
 	}
 	return false
 }
 
-// mask replaces the secret fields in v, which is the tree of a value of type t. fieldsOf lists the
-// fields of a struct.
-func mask(v any, t reflect.Type, fieldsOf func(reflect.Type) []jsonField) any {
+// isOpaqueSecret reports whether t has a secret field and its own encoding, in which that field can be
+// anywhere. All of such a value is secret.
+func isOpaqueSecret(t reflect.Type) bool { return encodesItself(t) && encodesSecret(t) }
+
+// mask replaces the secret fields in v, which is the tree of a value of type t.
+func mask(v any, t reflect.Type) any {
 	t = indirect(t)
+	if v != nil && isOpaqueSecret(t) {
+		return secretSet
+	}
 
 	switch x := v.(type) {
 	case []any:
 		if t.Kind() == reflect.Slice || t.Kind() == reflect.Array {
 			for i := range x {
-				x[i] = mask(x[i], t.Elem(), fieldsOf)
+				x[i] = mask(x[i], t.Elem())
 			}
 		}
 	case map[string]any:
 		switch t.Kind() {
 		case reflect.Map:
 			for k := range x {
-				x[k] = mask(x[k], t.Elem(), fieldsOf)
+				x[k] = mask(x[k], t.Elem())
 			}
 		case reflect.Struct:
-			maskStruct(x, t, fieldsOf)
+			maskStruct(x, t)
 		}
 	}
 	return v
 }
 
 // maskStruct is mask for the object x, which is the tree of a struct of type t.
-func maskStruct(x map[string]any, t reflect.Type, fieldsOf func(reflect.Type) []jsonField) {
-	for _, f := range fieldsOf(t) {
+func maskStruct(x map[string]any, t reflect.Type) {
+	for _, f := range jsonFields(t) {
 		value, ok := x[f.name]
 		switch {
 		case !ok:
 		case !f.secret:
-			x[f.name] = mask(value, f.typ, fieldsOf)
+			x[f.name] = mask(value, f.typ)
 		case isEmpty(value):
 			x[f.name] = secretUnset
 		default:

@@ -23,12 +23,12 @@ func errNoUnit(name string) error {
 
 // normalize converts a value as people write it to the form that is saved and sent to peers, in
 // which keys are unique and durations are numbers of nanoseconds. unitless reports that a duration
-// was a bare number below a millisecond, which was probably meant in another unit.
+// was a bare number for which needsUnit holds.
 func (s *setting) normalize(value jsonValue) (_ json.RawMessage, unitless bool, err error) {
 	n := normalized(value, s.typ, s.name)
 	var errs []error
 	for _, name := range n.conflicts {
-		if s.needsMask {
+		if s.hasSecret {
 			name = "a key of " + s.name
 		}
 		errs = append(errs, errSetTwice(name))
@@ -39,8 +39,23 @@ func (s *setting) normalize(value jsonValue) (_ json.RawMessage, unitless bool, 
 	return n.out, n.unitless, err
 }
 
+// needsUnit reports whether a number is unlikely to mean nanoseconds, as 30 and 2592000 are.
+func needsUnit(d time.Duration) bool { return d > 0 && d%time.Millisecond != 0 }
+
+// withUnits returns a normalized value of the setting as it is written to the file, where a duration
+// is a text if it needs a unit.
+func (s *setting) withUnits(raw json.RawMessage) json.RawMessage {
+	n := &normalizer{addUnits: true}
+	n.walk(parseJSON(raw), s.typ, s.name)
+	if !n.unitless {
+		return raw
+	}
+	return n.out
+}
+
 // A normalizer holds a normalized value, and the faults that were found in it.
 type normalizer struct {
+	addUnits  bool
 	out       json.RawMessage
 	unitless  bool
 	conflicts []string // at most maxDetails
@@ -71,8 +86,11 @@ func (n *normalizer) walk(value jsonValue, t reflect.Type, step string) {
 			if d, err := time.ParseDuration(strings.TrimSpace(text)); err == nil {
 				raw = marshal(d)
 			}
-		} else if ns, _ := strconv.ParseInt(string(raw), 10, 64); ns > 0 && ns < int64(time.Millisecond) {
+		} else if ns, _ := strconv.ParseInt(string(raw), 10, 64); needsUnit(time.Duration(ns)) {
 			n.unitless = true
+			if n.addUnits {
+				raw = marshal(time.Duration(ns).String())
+			}
 		}
 	case raw[0] == '[':
 		n.walkArray(value, t)

@@ -56,7 +56,7 @@ func (s *Store[T]) valueDigest(st *state[T], name string) string {
 	if set == nil {
 		return ""
 	}
-	return digest(marshal(set.hashable(set.of(reflect.ValueOf(st.values).Elem()))))
+	return digest(marshal(set.masked(set.of(reflect.ValueOf(st.values).Elem()))))
 }
 
 func (r replacements) err() error {

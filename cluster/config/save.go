@@ -209,7 +209,7 @@ func (s *Store[T]) write(st *state[T]) error {
 	}
 	// The version is written last. After a crash between the two writes it is too low, and the node
 	// catches up from its peers.
-	version := append(marshal(versionFile{st.history, st.at, st.replaced}), '\n')
+	version := append(marshal(versionFile{st.history, st.at, st.replaced, true}), '\n')
 	if err := replace(s.cfg.Path+versionSuffix, version, fileMode); err != nil {
 		return fmt.Errorf("config: file %q cannot be written: %w", s.cfg.Path+versionSuffix, err)
 	}
@@ -228,9 +228,21 @@ func (s *Store[T]) applyEdit(base *state[T], fn func(c *T) error) (*document, er
 	now := reflect.ValueOf(copied).Elem()
 	before := reflect.ValueOf(base.values).Elem()
 
-	// Slices, maps and pointers are copied through JSON, so that fn cannot modify base.
+	// Slices, maps and pointers are copied through JSON, so that fn cannot modify base. A secret that
+	// its type does not encode is decoded from its source.
 	for _, set := range s.schema.settings {
-		value, err := set.decode(marshal(set.of(before).Interface()))
+		source := base.env[set.name]
+		if source == nil {
+			source = base.doc.Values[set.name]
+		}
+
+		if len(set.unencoded(set.of(before))) == 0 {
+			source = marshal(set.of(before).Interface())
+		} else if source == nil {
+			continue // The default stays.
+		}
+
+		value, err := set.decode(source)
 		if err != nil {
 			return nil, fmt.Errorf("config: save: %w", err)
 		}
@@ -248,6 +260,8 @@ func (s *Store[T]) applyEdit(base *state[T], fn func(c *T) error) (*document, er
 		case set.same(before, now):
 		case overridden:
 			errs = append(errs, fmt.Errorf("%w: %s: change %s of this process, or unset it", ErrOverridden, set.name, s.env.variable(set)))
+		case len(set.unencoded(set.of(now))) > 0:
+			errs = append(errs, fmt.Errorf("config: save: %w", errUnencoded(set)))
 		default:
 			doc.Values[set.name] = marshal(set.of(now).Interface())
 			if err := checkValueDepth(set.name, doc.Values[set.name]); err != nil {

@@ -45,9 +45,6 @@ type setting struct {
 	typ     reflect.Type
 	tagOptions
 	hasSecret bool // the setting, or a field inside it, is secret
-	// needsMask is like hasSecret, but also looks into unexported embedded structs and into types
-	// that decode themselves. It selects the settings that Store.Secrets searches.
-	needsMask bool
 }
 
 // tagOptions are the options of a `nines` struct tag. Nested fields inherit them.
@@ -110,7 +107,11 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 			continue
 		}
 		if f.Anonymous && name == "" && isGroup(f.Type) { // flatten it, as encoding/json does
-			g.fields = append(g.fields, sc.walk(f.Type, at, path, section, above, prefix, errs).fields...)
+			m, err := above.with(f.Tag.Get("nines"), strings.TrimPrefix(path+"."+f.Name, "."))
+			if err != nil {
+				*errs = append(*errs, err)
+			}
+			g.fields = append(g.fields, sc.walk(f.Type, at, path, section, m, prefix, errs).fields...)
 			continue
 		}
 
@@ -134,8 +135,7 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 			continue
 		}
 
-		s := &setting{name: full, section: in, index: at, typ: f.Type, tagOptions: m, hasSecret: m.secret || containsSecret(f.Type, nil)}
-		s.needsMask = s.hasSecret || encodesSecret(f.Type, nil)
+		s := &setting{name: full, section: in, index: at, typ: f.Type, tagOptions: m, hasSecret: m.secret || encodesSecret(f.Type)}
 		if prefix != "" {
 			s.env = prefix + strings.ToUpper(strings.ReplaceAll(full, ".", "_"))
 			if other := sc.byEnv[s.env]; other != nil {
@@ -160,6 +160,8 @@ func (sc *schema) walk(t reflect.Type, index []int, path, section string, above 
 }
 
 var (
+	jsonMarshaler   = reflect.TypeFor[json.Marshaler]()
+	textMarshaler   = reflect.TypeFor[encoding.TextMarshaler]()
 	jsonUnmarshaler = reflect.TypeFor[json.Unmarshaler]()
 	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
 )
@@ -175,27 +177,10 @@ func hasUnmarshaler(t reflect.Type) bool {
 	return p.Implements(jsonUnmarshaler) || p.Implements(textUnmarshaler)
 }
 
-// containsSecret reports whether a field inside a value of type t is tagged secret.
-func containsSecret(t reflect.Type, seen []reflect.Type) bool {
-	if slices.Contains(seen, t) {
-		return false
-	}
-	seen = append(seen, t)
-
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return containsSecret(t.Elem(), seen)
-	case reflect.Struct:
-		if hasUnmarshaler(t) {
-			return false
-		}
-		for f := range t.Fields() {
-			if m, _ := (tagOptions{}).with(f.Tag.Get("nines"), ""); f.IsExported() && (m.secret || containsSecret(f.Type, seen)) {
-				return true
-			}
-		}
-	}
-	return false
+// encodesItself reports whether t has a method that encodes or decodes it.
+func encodesItself(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return hasUnmarshaler(t) || p.Implements(jsonMarshaler) || p.Implements(textMarshaler)
 }
 
 // of returns the setting's field in v, which is a value of the configuration type.

@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"reflect"
-	"regexp"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/health"
 )
 
@@ -72,75 +68,6 @@ func (s *Store[T]) Settings() []Setting {
 		list = append(list, out)
 	}
 	return list
-}
-
-// Secrets returns the current secret values and the passwords inside them, so that logs and the
-// console can redact them.
-func (s *Store[T]) Secrets() []string {
-	v := reflect.ValueOf(s.current.Load().values).Elem()
-	var found []string
-	for _, set := range s.schema.settings {
-		if set.needsMask {
-			found = secretsIn(found, tree(marshal(set.of(v).Interface())), set.typ, set.secret)
-		}
-	}
-	slices.Sort(found)
-	return slices.Compact(found)
-}
-
-var passwordPattern = regexp.MustCompile(`(?i)(?:^|[\s;&?])(?:password|pwd)=('(?:[^'\\]|\\.)*'|[^\s;&]+)|^[^:@/\s]+:(.+)@[a-z]*\(`)
-
-// passwordIn returns the passwords in a data source name. It recognizes URLs, "password=..." and
-// "user:password@tcp(...)".
-func passwordIn(source string) (found []string) {
-	if u, err := url.Parse(source); err == nil && u.User != nil {
-		if password, ok := u.User.Password(); ok && password != "" {
-			return []string{password}
-		}
-	}
-	for _, m := range passwordPattern.FindAllStringSubmatch(source, -1) {
-		if p := strings.Trim(m[1]+m[2], "'"); p != "" {
-			found = append(found, p)
-		}
-	}
-	return found
-}
-
-// secretsIn appends to found the secret strings in v, which is the decoded JSON of a value of type
-// t. If secret is set, all of v is secret.
-func secretsIn(found []string, v any, t reflect.Type, secret bool) []string {
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-
-	switch x := v.(type) {
-	case string:
-		if secret && x != "" {
-			found = append(found, x)
-			found = append(found, passwordIn(x)...)
-			found = append(found, datasource.Passwords(x)...)
-		}
-	case []any:
-		for _, e := range x {
-			if t.Kind() == reflect.Slice || t.Kind() == reflect.Array {
-				found = secretsIn(found, e, t.Elem(), secret)
-			}
-		}
-	case map[string]any:
-		for name, e := range x {
-			switch t.Kind() {
-			case reflect.Map:
-				found = secretsIn(found, e, t.Elem(), secret)
-			case reflect.Struct:
-				for _, f := range jsonFields(t) {
-					if f.name == name {
-						found = secretsIn(found, e, f.typ, secret || f.secret)
-					}
-				}
-			}
-		}
-	}
-	return found
 }
 
 func displayValue(v any) string {

@@ -169,25 +169,24 @@ func (s *Store[T]) read() (*document, versionFile, error) {
 			return nil, versionFile{}, err
 		}
 	}
-	if err := s.checkUnits(text, doc, saved.Version); err != nil {
+	if err := s.checkUnits(doc, saved); err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
 	}
 	return doc, saved, nil
 }
 
-// checkUnits rejects a duration such as 30, which was probably not meant in nanoseconds. Save does
-// write durations as nanoseconds, so the value is accepted if Save may have written it.
-func (s *Store[T]) checkUnits(text []byte, doc *document, saved Version) error {
+// checkUnits rejects a duration such as 30, which was probably not meant in nanoseconds, unless a Save
+// without units may have written it.
+func (s *Store[T]) checkUnits(doc *document, saved versionFile) error {
 	now := s.current.Load()
+	justSaved := saved.Version.Number > 0 && (now == nil || saved.Version.Compare(now.Version) > 0)
+
 	var errs []error
 	for _, name := range doc.unitless {
 		switch {
 		case now != nil && reflect.DeepEqual(tree(now.doc.Values[name]), tree(doc.Values[name])):
 			// The value is in effect already.
-		case now != nil && saved.Compare(now.Version) > 0,
-			now == nil && (saved.Number > 0 || bytes.Equal(text, s.schema.render(doc))):
-			// A reload has found a newer saved version. Or Open has found a file that has a version,
-			// or that is exactly as Save would write it.
+		case justSaved && !saved.Units:
 			s.log.Warn("a duration without a unit is read as nanoseconds", "setting", name)
 		default:
 			errs = append(errs, errNoUnit(name))
@@ -373,5 +372,13 @@ func (s *Store[T]) changed(a, b *state[T]) []string {
 
 // same reports whether the setting is equal in two values of the configuration type.
 func (s *setting) same(a, b reflect.Value) bool {
-	return bytes.Equal(marshal(s.of(a).Interface()), marshal(s.of(b).Interface()))
+	return bytes.Equal(s.comparable(s.of(a)), s.comparable(s.of(b)))
+}
+
+// comparable returns the JSON of a value of the setting, together with any secret that this lacks.
+func (s *setting) comparable(v reflect.Value) json.RawMessage {
+	if lacking := s.unencoded(v); len(lacking) > 0 {
+		return marshal([]any{v.Interface(), lacking})
+	}
+	return marshal(v.Interface())
 }

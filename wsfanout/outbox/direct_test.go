@@ -3,6 +3,8 @@ package outbox_test
 import (
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -170,5 +172,34 @@ func TestOffsetsMayJumpAfterAnIdleDay(t *testing.T) {
 		_, err := n.FillGap(t.Context(),
 			wsfanout.Gap{Topic: "room", After: "a", Position: wsfanout.Position{Epoch: "1.a", Offset: 1}})
 		require.ErrorIs(t, err, want, idle)
+	}
+}
+
+// A row that another relay has published but not yet recorded is no direct message.
+func TestGapIsFilledWhileRelaysRace(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Database(t))
+	db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
+	defer db.Close()
+	retainsOne := func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: 1000} }
+	n := open(t, db, outbox.Config{}, wsfanout.Config{Topic: retainsOne})
+	const topic = "r|rrrr"
+	cursor := n.leaveAndMiss(topic)
+
+	var relays sync.WaitGroup
+	defer relays.Wait()
+	var running atomic.Int32
+	for range 3 {
+		other := openOn(t, db, outbox.Config{}, n.Server)
+		running.Add(1)
+		relays.Go(func() {
+			defer running.Add(-1)
+			for i := range 40 {
+				other.deliver(topic, fmt.Sprintf("%p-%d", other, i))
+			}
+		})
+	}
+	for running.Load() > 0 {
+		require.True(t, n.gapIsFilled(topic, cursor))
 	}
 }

@@ -39,10 +39,15 @@ func (s *site) freeze(admin *sql.DB, object string) (thaw func(clause string)) {
 	}
 
 	alter("SET default_transaction_read_only=on")
+	s.endSessions(admin)
+	return alter
+}
+
+// endSessions ends all sessions but that of admin.
+func (s *site) endSessions(admin *sql.DB) {
 	_, err := admin.Exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 		WHERE backend_type='client backend' AND application_name<>'admin'`)
 	require.NoError(s.t, err)
-	return alter
 }
 
 // awaitPoolTest waits until the library has tested one of the open sessions for being read-only.

@@ -25,7 +25,7 @@ const (
 
 var errInconclusive = errors.New("the test has failed, but no login was refused")
 
-// readOnlySQL ignores a mode that the program has set for its own session.
+// readOnlySQL ignores a mode that SET has chosen for the session; see mode.go.
 var readOnlySQL = map[dialect.Dialect]string{
 	dialect.Postgres: `CASE WHEN current_setting('transaction_read_only')='off' THEN false
 		ELSE pg_is_in_recovery() OR
@@ -37,6 +37,7 @@ var readOnlySQL = map[dialect.Dialect]string{
 type server struct {
 	id       string // "" if it is unknown
 	readOnly bool
+	bySet    bool // only a SET makes the session read-only; it counts as readOnly without ownModes
 }
 
 func (s server) isReadOnly() bool { return s.readOnly }
@@ -45,6 +46,9 @@ func (s server) isReadOnly() bool { return s.readOnly }
 type sweeper struct {
 	pool   connbudget.Pool
 	router connbudget.Router // nil for an ordinary pool
+
+	// ownModes is set while the sessions that SET has made read-only count as the program's choice.
+	ownModes bool
 
 	// These describe the last sweep.
 	mixed  bool // it has found both a master and a read-only server
@@ -120,7 +124,14 @@ func (s *sweeper) queryServer(ctx context.Context, c *connbudget.Conn) (found se
 	s.noteReuse(c)
 
 	d := s.pool.Dialect
-	err = c.QueryRowContext(ctx, d.ServerQuery()+", "+readOnlySQL[d]).Scan(&found.id, &found.readOnly)
+	var refusesWrites bool
+	query := d.ServerQuery() + ", " + readOnlySQL[d] + ", " + refusesWritesSQL[d]
+	err = c.QueryRowContext(ctx, query).Scan(&found.id, &found.readOnly, &refusesWrites)
+
+	found.bySet = refusesWrites && !found.readOnly
+	if found.bySet {
+		found.readOnly = !s.ownModes
+	}
 	return found, err
 }
 

@@ -2,6 +2,7 @@ package poolwatch
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
@@ -12,7 +13,9 @@ import (
 // has. PostgreSQL applies those settings only at the login, and prefers the role's to the
 // database's. A session that logs in while the database is frozen with
 // default_transaction_read_only therefore stays read-only after the thaw.
-const thawedSQL = `SELECT setting='on' AND source IN ('global','database','user','database user') AND NOT COALESCE((
+//
+// A pooler's SET hides where the setting came from, so the verb takes a further source to accept.
+const thawedSQL = `SELECT setting='on' AND source IN ('global','database','user','database user'%s) AND NOT COALESCE((
 		SELECT split_part(entry,'=',2)::bool FROM pg_db_role_setting, unnest(setconfig) entry
 		WHERE split_part(entry,'=',1)=name
 		AND setrole IN (0, (SELECT usesysid FROM pg_stat_activity WHERE pid=pg_backend_pid()))
@@ -27,7 +30,12 @@ func (s *sweeper) thawed(ctx context.Context) (yes bool) {
 		return false
 	}
 
+	pooler := ",'session'"
+	if s.ownModes {
+		pooler = ""
+	}
+
 	ctx, cancel := cpulag.WithTimeout(ctx, testTimeout)
 	defer cancel()
-	return connbudget.QueryRow(ctx, s.pool, thawedSQL).Scan(&yes) == nil && yes
+	return connbudget.QueryRow(ctx, s.pool, fmt.Sprintf(thawedSQL, pooler)).Scan(&yes) == nil && yes
 }

@@ -5,6 +5,7 @@
 //	a read-only server  It looks for a master with a new connection, first of the background pool.
 //	a new master        It closes the connections to read-only servers; see sweeper.
 //	a thawed database   It closes the sessions that have kept a read-only setting; see thawedSQL.
+//	a mode from SET     It does the same unless the program has chosen that mode; see mode.go.
 //	a closed session    It tries the next connection, as database/sql does.
 //	no response         Package connbudget finds and closes the silent connections.
 //	a refused login     The node leaves its work to healthy peers; see connbudget.Standing.
@@ -52,6 +53,10 @@ type watch struct {
 	lastMaster string          // the last server that took writes; before any has, the first one seen
 	sweepUntil time.Time
 	hasMaster  bool // the last round has found a connection that takes writes
+
+	// These belong to judgeMode.
+	tookWrites   bool      // a test has found a connection that takes writes
+	lastReadOnly time.Time // of the last session in the current series; zero outside a series
 }
 
 // Run watches db until ctx ends.
@@ -69,6 +74,7 @@ func Run(ctx context.Context, db connbudget.DB, d dialect.Dialect, log *slog.Log
 
 		// This pool must find a new master before any change is known, and only the library uses it.
 		w.background.mayFill = true
+		w.program.ownModes = true
 	}
 
 	ctx = connbudget.OnProgramPool(connbudget.Poll(ctx))
@@ -119,6 +125,7 @@ func (w *watch) round(ctx context.Context) error {
 	if err != nil {
 		return asRefusal(err)
 	}
+	first = w.judgeMode(ctx, first)
 	w.note(first)
 
 	w.hasMaster = !first.readOnly
@@ -168,7 +175,9 @@ func (w *watch) findMaster(ctx context.Context, first server) error {
 		w.note(s)
 		w.hasMaster = w.hasMaster || !s.readOnly
 	}
-	if w.background != nil && !w.hasMaster {
+
+	// If new sessions have the mode from SET too, it may be the program's after all.
+	if w.background != nil && !w.hasMaster && !first.bySet {
 		return errOldMaster
 	}
 	return nil

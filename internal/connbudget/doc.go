@@ -165,5 +165,6 @@
 //	wait.go           the program's calls that wait for a connection
 //	frozen.go         the monitor that ends those calls
 //	driver.go         recognizing and closing a driver's connection
+//	libpq.go          sending the program's writes once on a bare pool of lib/pq
 //	sever.go          ending the program's calls on a silent lib/pq connection
 package connbudget

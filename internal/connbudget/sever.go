@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/serving"
@@ -43,7 +44,15 @@ func severAtEnd(ctx context.Context, conn *sql.Conn) (release func()) {
 
 // sendForProgram calls send, which runs one statement that Governs does not cover and reads its
 // result. send reports whether the driver has accepted the statement, after which it is not repeated.
-func (p Pool) sendForProgram(ctx context.Context, send func(context.Context, Querier) (began bool, err error)) error {
+func (p Pool) sendForProgram(ctx context.Context, query string, send func(context.Context, Querier) (began bool, err error)) error {
+	guardsWrite := p.LibPQ && !strings.HasPrefix(query, "SELECT")
+	if guardsWrite && !p.Wrapped() {
+		return WriteOnce(ctx, p.DB, func(conn *sql.Conn) error {
+			_, err := send(ctx, conn)
+			return err
+		})
+	}
+
 	// A wrapper must see the statement, and a router repeats it across a failover only on its pool.
 	sendOnPool := func() error {
 		return Call(ctx, p.DB, func(ctx context.Context) error {
@@ -51,6 +60,9 @@ func (p Pool) sendForProgram(ctx context.Context, send func(context.Context, Que
 				noteWait(ctx, false) // A wrapper reports nothing, and a slow statement must go on.
 			}
 			_, err := send(ctx, p.DB.(Querier))
+			if guardsWrite {
+				return Confirm(ctx, err)
+			}
 			return err
 		})
 	}

@@ -35,6 +35,18 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 
 // onLiveConn calls fn on a single connection, on which database/sql repeats nothing.
 func (s *Store) onLiveConn(ctx context.Context, fn func(*Store) error) error {
+	if s.bareLibPQ.Load() {
+		sent := false
+		err := connbudget.WriteOnce(ctx, s.db, func(conn *sql.Conn) error {
+			sent = true
+			return fn(s.bind(conn))
+		})
+		if !sent {
+			return err
+		}
+		return s.markUnknownOutcome(ctx, err, true)
+	}
+
 	var conn *sql.Conn
 	err := connbudget.Call(ctx, s.db, func(ctx context.Context) (err error) {
 		conn, err = s.liveConn(ctx)

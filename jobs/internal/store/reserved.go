@@ -78,7 +78,7 @@ func (r *Reserved) Close() {
 }
 
 func (s *Store) pool() connbudget.Pool {
-	return connbudget.Pool{DB: s.db, Dialect: s.d, Part: s.database}
+	return connbudget.Pool{DB: s.db, Dialect: s.d, Part: s.database, LibPQ: s.bareLibPQ.Load()}
 }
 
 // target returns s.on with the treatment of late statements that suits it.

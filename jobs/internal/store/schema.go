@@ -47,8 +47,16 @@ func (s Schema) Inspect(ctx context.Context) error {
 	if s.d != dialect.Postgres {
 		return nil
 	}
+
+	conn, err := connbudget.Connect(ctx, s.db)
+	if err != nil {
+		return err
+	}
+	s.bareLibPQ.Store(connbudget.IsLibPQ(conn))
+	conn.Close()
+
 	var level string
-	err := s.one(ctx, `SELECT current_setting('default_transaction_isolation')`, nil, &level)
+	err = s.one(ctx, `SELECT current_setting('default_transaction_isolation')`, nil, &level)
 	if err != nil {
 		return err
 	}

@@ -72,6 +72,7 @@ type database struct {
 	BatchWait time.Duration
 
 	strict     atomic.Bool // PostgreSQL's default isolation level is above READ COMMITTED
+	bareLibPQ  atomic.Bool // neither ha.Connect nor a router corrects the driver, which is lib/pq
 	unindexed  atomic.Bool // some of lateIndexes are missing
 	mariaDB    atomic.Bool
 	restricted atomic.Bool  // see Restricted

@@ -90,7 +90,7 @@ func (s *Store) beginAndRun(ctx context.Context, set, restore string, fn func(tx
 	case !ok:
 		return fn(s) // s is bound to a transaction
 	case s.d == dialect.Postgres:
-		return s.transact(ctx, on, readCommitted, s.postgresSettings(ctx, idle), fn)
+		return s.transactOnPostgres(ctx, on, readCommitted, s.postgresSettings(idle), fn)
 	}
 
 	// The other dialects may have to clean the connection up after the transaction.
@@ -121,20 +121,33 @@ func (s *Store) beginAndRun(ctx context.Context, set, restore string, fn func(tx
 }
 
 // postgresSettings returns the first statement of a transaction, with an idle timeout in seconds.
-//
-// lib/pq begins transactions as READ WRITE. Background work undoes that, or it would keep writing to
-// a database that an operator has made read-only.
-func (s *Store) postgresSettings(ctx context.Context, idle string) string {
-	libpq := s.libpq
+func (s *Store) postgresSettings(idle string) string {
+	libpq := s.bareLibPQ.Load()
 	if conn, ok := s.on.(*connbudget.Conn); ok {
-		libpq = conn.IsLibPQ() // This sees below a connector, and excludes a router, which needs no help.
+		libpq = conn.IsLibPQ() // The background pool may have another driver.
 	}
 
-	if libpq && s.pool().Governs(ctx) {
-		return `SELECT set_config('idle_in_transaction_session_timeout','` + idle + `s',true),
-			set_config('transaction_read_only',current_setting('default_transaction_read_only'),true)`
+	if libpq {
+		return `SELECT set_config('idle_in_transaction_session_timeout','` + idle + `s',true), ` + dialect.ObeyReadOnly
 	}
 	return `SET LOCAL idle_in_transaction_session_timeout='` + idle + `s'`
+}
+
+// transactOnPostgres is transact, and protects the program's transactions on a bare pool of lib/pq.
+func (s *Store) transactOnPostgres(ctx context.Context, on beginner, opts *sql.TxOptions, first string, fn func(*Store) error) (err error) {
+	switch _, onPool := on.(DB); {
+	case !onPool || !s.bareLibPQ.Load() || s.pool().Governs(ctx):
+		return s.transact(ctx, on, opts, first, fn)
+	case s.pool().Wrapped():
+		err = connbudget.Confirm(ctx, s.transact(ctx, on, opts, first, fn))
+	default:
+		err = connbudget.WriteOnce(ctx, s.db, func(conn *sql.Conn) error { return s.transact(ctx, conn, opts, first, fn) })
+	}
+
+	if errors.Is(err, connbudget.ErrUnconfirmed) {
+		return s.markUnknownOutcome(ctx, err, true)
+	}
+	return err
 }
 
 // cleanUp calls fn if on is a connection, and closes its session if fn fails.

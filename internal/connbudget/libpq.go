@@ -1,0 +1,61 @@
+package connbudget
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+)
+
+// This file protects the writes that the library makes for the program on a bare pool of lib/pq. The
+// driver reports driver.ErrBadConn whether or not a statement has arrived, so a write must not be
+// repeated after it. It also reports success for a commit that is canceled while it waits for a
+// synchronous standby, about which PostgreSQL only warns.
+
+// ErrUnconfirmed is wrapped by the error of Confirm.
+var ErrUnconfirmed = errors.New("the write was interrupted while it committed, and a failover may lose it")
+
+// Confirm returns the error for a commit that lib/pq has ended with err.
+func Confirm(ctx context.Context, err error) error {
+	if err != nil || ctx.Err() == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnconfirmed, ctx.Err())
+}
+
+// WriteOnce calls write once with a connection of db, a bare pool of lib/pq, and confirms its result.
+// It pings the connection first, so that one that was closed while idle fails no write.
+func WriteOnce(ctx context.Context, db DB, write func(*sql.Conn) error) error {
+	// The driver's login ignores the context too.
+	live, err := await(ctx, func(ctx context.Context) (checkout, error) { return checkoutLive(ctx, db) },
+		func(late checkout) error { late.release(); return nil })
+	if err != nil {
+		return err
+	}
+	defer live.release()
+	return Confirm(ctx, write(live.conn))
+}
+
+type checkout struct {
+	conn    *sql.Conn
+	release func()
+}
+
+func checkoutLive(ctx context.Context, db DB) (checkout, error) {
+	// Each failed ping closes a connection.
+	for left := closedRetries + stats(db).Idle; ; left-- {
+		conn, release, err := Checkout(ctx, db)
+		if err != nil {
+			return checkout{}, err
+		}
+
+		if err = conn.PingContext(ctx); err == nil {
+			return checkout{conn, release}, nil
+		}
+		release()
+		if !errors.Is(err, driver.ErrBadConn) || left == 0 {
+			return checkout{}, err
+		}
+	}
+}

@@ -30,7 +30,8 @@ const closeTimeout = time.Second
 
 // Open is [ha.Open] for a pgxpool. It creates a second pool of eight connections for the library's
 // background work. That pool has the configuration of the first, with its TLS settings, credentials,
-// hooks and tracer, but no minimum size. opts.BackgroundDB must be nil.
+// hooks and tracer, but no minimum size. opts.BackgroundDB must be nil. Open refuses a pool from
+// pgxpool.New2, whose configuration cannot create another; pass two such pools to [ha.Open].
 //
 // Open does not change pool, so give it a limit and a connect timeout, as with
 // "?pool_max_conns=10&connect_timeout=5". The second pool has a connect timeout of 5 s if the first
@@ -49,7 +50,7 @@ func Open(ctx context.Context, pool *pgxpool.Pool, name string, opts *ha.Options
 			"leave the option out, or pass both of your pools to ha.Open")
 	}
 
-	background, err := pgxpool.NewWithConfig(ctx, backgroundConfig(pool))
+	background, err := newBackground(ctx, pool)
 	if err != nil {
 		return nil, fmt.Errorf("hapgx: open: background pool: %w", err)
 	}
@@ -75,9 +76,24 @@ func Open(ctx context.Context, pool *pgxpool.Pool, name string, opts *ha.Options
 	return app, nil
 }
 
-// backgroundConfig returns a copy of the pool's configuration with the background pool's size.
-func backgroundConfig(pool *pgxpool.Pool) *pgxpool.Config {
+var errNoConfig = errors.New("the given pool has no configuration to copy, as after pgxpool.New2: create it with " +
+	"pgxpool.New or NewWithConfig, or pass two pools to ha.Open through stdlib.OpenDBFromPool")
+
+// newBackground creates a pool with the configuration of pool, and the background pool's size.
+func newBackground(ctx context.Context, pool *pgxpool.Pool) (_ *pgxpool.Pool, err error) {
+	// pgx panics instead of returning an error if a configuration does not come from ParseConfig.
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("%w (%v)", errNoConfig, cause)
+		}
+	}()
+
+	// For the connections' part of it, that panic would come later and in a goroutine of the pool.
 	cfg := pool.Config()
+	if cfg.ConnConfig.BuildFrontend == nil {
+		return nil, errNoConfig
+	}
+
 	cfg.MaxConns = serving.BackgroundConns
 	cfg.MinConns = 0
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, serving.ConnectTimeout)
@@ -86,7 +102,7 @@ func backgroundConfig(pool *pgxpool.Pool) *pgxpool.Config {
 	if minIdle := reflect.ValueOf(cfg).Elem().FieldByName("MinIdleConns"); minIdle.IsValid() {
 		minIdle.SetZero()
 	}
-	return cfg
+	return pgxpool.NewWithConfig(ctx, cfg)
 }
 
 // closeInTime closes pool. Pool.Close waits for every connection that is in use, and for up to 15 s for

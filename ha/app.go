@@ -125,8 +125,8 @@ type App struct {
 // may be nil, and ctx bounds only the call. The node joins when Serve or Run is called. A program that
 // has a data source rather than a pool calls [Connect].
 //
-// Clusters on one database share the tables of their parts, so give each its own database or
-// schema. A SQLite database needs a file, and a busy timeout unless one connection is its only user.
+// Each application needs its own database or schema; see [App.Run]. A SQLite database needs a file,
+// and a busy timeout unless one connection is its only user.
 func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string, opts *Options) (*App, error) {
 	if db == nil {
 		return nil, errors.New("ha: open: db is nil: pass an open database")

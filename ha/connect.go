@@ -53,8 +53,8 @@ const (
 // the method Unwrap() driver.Conn returns the driver's own connection.
 //
 // On SQLite, Connect opens a single pool of 16 connections, with a busy timeout of 10 s, a write-ahead
-// log and immediate transactions, unless the data source says otherwise. It waits up to 10 s for
-// another process that is creating the file.
+// log, immediate transactions and synced commits, unless the data source says otherwise. It waits up
+// to 10 s for another process that is creating the file.
 //
 // To change the program's limit, call both SetMaxOpenConns and SetMaxIdleConns on App.DB before Serve.
 // opts.BackgroundDB must be nil. For a router, a wrapped driver or other pools of your own, use Open.

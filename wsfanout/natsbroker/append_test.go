@@ -107,7 +107,7 @@ func TestOpenKeepsTheOperatorsSettings(t *testing.T) {
 	want := info.Config
 	want.Compression, want.Description, want.AllowDirect = jetstream.S2Compression, "ours", true
 	want.MaxAge, want.MaxBytes, want.Duplicates = 72*time.Hour, 1<<20, time.Hour
-	want.Metadata = map[string]string{"team": "chat"}
+	want.Metadata["team"] = "chat"
 	updated, err := js.UpdateStream(t.Context(), want)
 	require.NoError(t, err)
 	want = updated.CachedInfo().Config

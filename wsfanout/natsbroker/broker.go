@@ -64,7 +64,15 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("natsbroker: cannot create or update stream %q (%w): %s", cfg.Stream, err, openRemedy(&cfg, err))
 	}
-	b.recordState(s.CachedInfo())
+
+	info, err := s.Info(ctx) // The response to a change does not name the stream's server.
+	if err == nil {
+		info, err = b.renewAfterRestart(ctx, info)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("natsbroker: cannot update stream %q (%w): %s", cfg.Stream, err, openRemedy(&cfg, err))
+	}
+	b.recordState(info)
 
 	b.status = cfg.Conn.StatusChanged(nats.CONNECTED, nats.RECONNECTING)
 	b.maxPayload.Store(cfg.Conn.MaxPayload())

@@ -88,7 +88,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// TestServerRestarts restarts the server during publishes. Every client gets every message once.
+// TestServerRestarts restarts the server during publishes. Every client gets every message once,
+// and a gap, since the server may have lost others.
 func TestServerRestarts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -114,6 +115,8 @@ func TestServerRestarts(t *testing.T) {
 		return err
 	}
 	require.NoError(t, publish(0, 20))
+	ann.Wait(t, 20)
+	bob.Wait(t, 20)
 	s.Shutdown()
 	s.WaitForShutdown()
 	talking := make(chan error, 1)
@@ -127,7 +130,7 @@ func TestServerRestarts(t *testing.T) {
 		for i, m := range l.Wait(t, 40) {
 			require.Equal(t, fmt.Sprint(i), string(m.Data))
 		}
-		require.Empty(t, l.Gaps())
+		require.Len(t, l.Gaps(), 1)
 	}
 }
 

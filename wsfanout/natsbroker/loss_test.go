@@ -76,11 +76,12 @@ func TestPowerLossIsAGap(t *testing.T) {
 			losePower := m.snapshot()
 			publish(t, hub, "b", "c", "d")
 			ann.Wait(t, 4)
-			require.Empty(t, ann.Gaps(), "a clean restart loses nothing")
+			gaps := len(ann.Gaps()) // Only a hub that is connected to the server notices the clean restart.
+			require.Equal(t, via == "direct", gaps > 0)
 			cursors := ann.Cursors()
 
 			losePower()
-			timing.Eventually(t, func() bool { return len(ann.Gaps()) > 0 }, "a gap, with no further message")
+			timing.Eventually(t, func() bool { return len(ann.Gaps()) > gaps }, "a gap, with no further message")
 			fresh := startHub(t, m.ClientURL(), natsbroker.Config{})
 			publish(t, fresh, "e", "f", "g")
 			ann.Wait(t, 7)
@@ -93,22 +94,45 @@ func TestPowerLossIsAGap(t *testing.T) {
 	}
 }
 
-// No hub survives to remember the lost messages, so only the client's cursor shows the loss.
-func TestPowerLossOfHubsAndServerIsAGap(t *testing.T) {
+// The cursor of a client that has received nothing cannot show the loss, and no hub survives.
+func TestPowerLossIsAGapForAClientWithoutMessages(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	t.Run("first", func(t *testing.T) { publish(t, startHub(t, m.ClientURL(), natsbroker.Config{}), "a") })
 	losePower := m.snapshot()
+
 	var cursors map[string]string
 	t.Run("before", func(t *testing.T) {
 		hub := startHub(t, m.ClientURL(), natsbroker.Config{})
+		publish(t, hub, "b", "c")
+		cursors = wsfanouttest.Listen(t, hub, "ann", "room").Cursors()
+	})
+	losePower()
+
+	hub := startHub(t, m.ClientURL(), natsbroker.Config{})
+	publish(t, hub, "d", "e", "f")
+	ann := resume(t, hub, cursors)
+	timing.Eventually(t, func() bool { return len(ann.Gaps()) > 0 }, "a gap")
+}
+
+// No hub survives to remember the lost messages. Behind a leaf node, no hub notices the restart either,
+// so only the client's cursor shows the loss.
+func TestPowerLossOfHubsAndServerIsAGap(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t)
+	leaf, _ := m.leaf()
+	t.Run("first", func(t *testing.T) { publish(t, startHub(t, leaf, natsbroker.Config{}), "a") })
+	losePower := m.snapshot()
+	var cursors map[string]string
+	t.Run("before", func(t *testing.T) {
+		hub := startHub(t, leaf, natsbroker.Config{})
 		ann := wsfanouttest.Listen(t, hub, "ann", "room")
 		publish(t, hub, "b", "c")
 		ann.Wait(t, 2)
 		cursors = ann.Cursors()
 	})
 	losePower()
-	hub := startHub(t, m.ClientURL(), natsbroker.Config{})
+	hub := startHub(t, leaf, natsbroker.Config{})
 	early := resume(t, hub, cursors)
 	// Messages that the hub reads together share one gap, so each waits for the gap before it.
 	for i, id := range []string{"d", "e", "f"} {

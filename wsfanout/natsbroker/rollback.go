@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -126,7 +127,10 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 		return err
 	}
 
-	info := s.CachedInfo()
+	info, err := b.renewAfterRestart(ctx, s.CachedInfo())
+	if err != nil {
+		return err
+	}
 	if err := b.accept(info); err != nil {
 		return err
 	}
@@ -191,12 +195,48 @@ func (b *Broker) lost(ctx context.Context, info *jetstream.StreamInfo, m storedM
 
 // renew gives the store a new ID. Processes that do so in the same minute choose the same one.
 func (b *Broker) renew(ctx context.Context, c jetstream.StreamConfig) error {
-	const idBytes = 11 // In hex, the ID is then as long as the NUID of a new stream.
-	sum := sha256.Sum256(fmt.Append(nil, storeOf(&c), time.Now().Unix()/60))
-	s, err := b.js.UpdateStream(ctx, withStore(c, hex.EncodeToString(sum[:idBytes])))
+	s, err := b.js.UpdateStream(ctx, withNextStore(c, time.Now().Unix()/60))
 	if err != nil {
 		return fmt.Errorf("the stream has lost messages, and its subject cannot be changed: %w", err)
 	}
 	b.recordState(s.CachedInfo())
 	return nil
+}
+
+// withNextStore returns c with a new store ID, which depends only on the present one and on salt.
+func withNextStore(c jetstream.StreamConfig, salt any) jetstream.StreamConfig {
+	const idBytes = 11 // In hex, the ID is then as long as the NUID of a new stream.
+	sum := sha256.Sum256(fmt.Append(nil, storeOf(&c), salt))
+	return withStore(c, hex.EncodeToString(sum[:idBytes]))
+}
+
+// serverKey is the entry of a stream's metadata that names the last process of its only server.
+const serverKey = "nines.server"
+
+// renewAfterRestart gives the store a new ID if the stream's only server has restarted, and returns the
+// stream's state. The server may have lost messages that no running hub has seen.
+//
+// Each process of a server has its own ID, which only the clients of that server learn.
+func (b *Broker) renewAfterRestart(ctx context.Context, info *jetstream.StreamInfo) (*jetstream.StreamInfo, error) {
+	c := info.Config
+	if c.Replicas > 1 || info.Cluster == nil || info.Cluster.Leader != b.cfg.Conn.ConnectedServerName() {
+		return info, nil
+	}
+	last, now := c.Metadata[serverKey], b.cfg.Conn.ConnectedServerId()
+	if now == last || now == "" {
+		return info, nil
+	}
+
+	if last != "" {
+		c = withNextStore(c, now)
+	}
+	c.Metadata = map[string]string{}
+	maps.Copy(c.Metadata, info.Config.Metadata)
+	c.Metadata[serverKey] = now
+
+	s, err := b.js.UpdateStream(ctx, c)
+	if err != nil {
+		return nil, fmt.Errorf("the stream's server has started, and that cannot be recorded: %w", err)
+	}
+	return s.CachedInfo(), nil
 }

@@ -97,7 +97,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	s.ctx, b.stop = context.WithCancel(context.Background())
 	b.requests = batcher{servers: s, queues: map[queueKey]*batchQueue{}}
 	b.requests.writes = recentWrites{servers: map[*redis.Client]string{}, last: map[write]time.Time{}}
-	b.channels = channels{servers: s, byName: map[string]*channel{}, sessions: map[*redis.Client]*session{}}
+	b.channels = channels{servers: s, full: &b.requests.full, byName: map[string]*channel{}, sessions: map[*redis.Client]*session{}}
 
 	if err := b.probe(ctx); err != nil {
 		b.Close()

@@ -107,10 +107,12 @@ func TestFullServer(t *testing.T) {
 		require.Contains(t, health.Remedy(err), "noeviction")
 		require.NoError(t, hub.Shutdown(context.Background()))
 
-		admin(t, server, "config", "set", "maxmemory-policy", "noeviction", "maxmemory", "1")
+		admin(t, server, "config", "set", "maxmemory-policy", "noeviction")
+		joined := hubOn(t, server.Addr()) // Redis 8.8 would refuse its subscriptions later.
+		admin(t, server, "config", "set", "maxmemory", "1")
 		_, err = b.AppendNext(t.Context(), "room", []string{"a"}, [][]byte{nil}, time.Minute)
 		require.ErrorContains(t, err, "OOM")
-		require.NoError(t, hubOn(t, server.Addr()).Hub.Revoke(t.Context(), "ann", ""))
+		require.NoError(t, joined.Hub.Revoke(t.Context(), "ann", ""))
 	})
 }
 

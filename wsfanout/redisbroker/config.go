@@ -15,8 +15,9 @@ type Config struct {
 	// Client comes from redis.NewClient, NewFailoverClient or NewClusterClient, and holds the
 	// addresses, credentials and TLS settings. The caller closes it after the Broker.
 	Client redis.UniversalClient
-	// Prefix begins the names of all keys and channels; default "nines:". Applications that share a
-	// server need different prefixes even in different databases, because channels are global.
+	// Prefix begins the names of all keys and channels. The databases of a server share its channels,
+	// so each application needs its own prefix. The default in database 0 is "nines:", and any other
+	// database requires one.
 	Prefix string
 	// TTL is how long a topic is kept once no hub uses it; default 1 h, at least 5 min.
 	TTL time.Duration
@@ -38,6 +39,10 @@ func (c *Config) validate() error {
 	single, _ := c.Client.(*redis.Client)
 	if cluster, _ := c.Client.(*redis.ClusterClient); single == nil && cluster == nil {
 		errs = append(errs, fmt.Errorf("Config.Client (%T) is nil or unsupported: give a *redis.Client or a *redis.ClusterClient", c.Client))
+	}
+	if single != nil && single.Options().DB != 0 && c.Prefix == "" {
+		errs = append(errs, fmt.Errorf("Config.Prefix is empty, and database %d shares its channels with the "+
+			`server's other databases: give a prefix that no other application has, such as "shop:"`, single.Options().DB))
 	}
 	if strings.ContainsAny(c.Prefix, "{}") {
 		errs = append(errs, fmt.Errorf("Config.Prefix is %q: leave out braces, which would choose the hash slot", c.Prefix))

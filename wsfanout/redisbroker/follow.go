@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -21,6 +22,8 @@ const repairInterval = 250 * time.Millisecond
 // followers are notified of a possible loss when a subscription has been restored.
 type channels struct {
 	*servers
+	full *atomic.Bool // see trimIfFull
+
 	mu       sync.Mutex
 	byName   map[string]*channel
 	sessions map[*redis.Client]*session
@@ -220,3 +223,5 @@ func (cs *channels) onFailure(s *session, ended bool) {
 		}
 	}
 }
+
+func (cs *channels) onFull() { cs.full.Store(true) }

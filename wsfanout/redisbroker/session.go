@@ -16,12 +16,13 @@ const (
 	maxMissedPings = 5
 )
 
-// A session is one connection for subscriptions. It ends at the first failure: go-redis would
-// reconnect, but it subscribes to all channels with one command, which a cluster refuses.
+// A session is one connection for subscriptions. It ends at the first failure other than a refusal:
+// go-redis would reconnect, but it subscribes to all channels with one command, which a cluster refuses.
 type session struct {
 	master *redis.Client
 	conn   *redis.PubSub
-	echo   string // without a cluster, the channel of the pings
+	echo   string      // without a cluster, the channel of the pings
+	echoes atomic.Bool // the server has confirmed the subscription to echo
 	missed atomic.Int32
 	wake   chan struct{}
 
@@ -40,6 +41,7 @@ type sessionEvents interface {
 	onMessage(s *session, channel, payload string)
 	onSubscription(s *session, channel string, begun bool)
 	onFailure(s *session, ended bool)
+	onFull()
 }
 
 // startSession opens a session on a master, and reports its events until it ends.
@@ -110,6 +112,9 @@ func (s *session) ping(ctx context.Context) error {
 	if s.echo == "" {
 		return s.conn.Ping(ctx)
 	}
+	if !s.echoes.Load() { // A full server may have refused it.
+		s.request(s.echo, true)
+	}
 	return s.master.SPublish(ctx, s.echo, "").Err()
 }
 
@@ -117,9 +122,14 @@ func (s *session) ping(ctx context.Context) error {
 func (s *session) read(ctx context.Context, events sessionEvents) {
 	for {
 		reply, err := s.conn.Receive(ctx)
-		if isRedirection(err) {
+		switch {
+		case err == nil:
+		case isRedirection(err):
 			events.onFailure(s, false)
-		} else if err != nil {
+		case redis.HasErrorPrefix(err, "OOM"): // Newer servers refuse subscriptions while they are full.
+			events.onFull()
+			events.onFailure(s, false)
+		default:
 			return
 		}
 
@@ -128,7 +138,9 @@ func (s *session) read(ctx context.Context, events sessionEvents) {
 		case *redis.Message:
 			events.onMessage(s, r.Channel, r.Payload)
 		case *redis.Subscription:
-			if r.Channel != s.echo {
+			if r.Channel == s.echo {
+				s.echoes.Store(true)
+			} else {
 				events.onSubscription(s, r.Channel, r.Kind == "ssubscribe")
 			}
 		}

@@ -17,8 +17,9 @@ type Config struct {
 	// ES256, ES384 and ES512 that fits its curve, or an ed25519.PublicKey for EdDSA.
 	// [crypto/x509.ParsePKIXPublicKey] returns these types.
 	PublicKey crypto.PublicKey
-	// Audience must be in the claim "aud", and Issuer must equal "iss", in both kinds of token. An
-	// empty field is not checked. Set them if the key also signs tokens for other services.
+	// Audience must be in the claim "aud", and Issuer must equal "iss", in both kinds of token. Without
+	// Audience, a token that names any audience is refused. An empty Issuer is not checked. Set them if
+	// the key also signs tokens for other services.
 	Audience, Issuer string
 
 	// FindKeys returns the keys that may have signed a token, so that keys can rotate. Each is a

@@ -30,7 +30,7 @@ var (
 	refusedKey = refusal{"the token's key is forbidden",
 		"if the key is valid, do not return ErrForbidden for it from Config.FindKeys"}
 	refusedAudience = refusal{"the token is for another audience",
-		`put Config.Audience in the claim "aud"`}
+		`make Config.Audience one of the values of the claim "aud"`}
 	refusedIssuer = refusal{"the token is from another issuer",
 		`make Config.Issuer equal the claim "iss"`}
 	refusedEarly = refusal{"the token is not valid yet",

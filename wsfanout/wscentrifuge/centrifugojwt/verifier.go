@@ -112,7 +112,7 @@ func (v *Verifier) parse(ctx context.Context, token string) (*payload, error) {
 	}
 
 	switch {
-	case v.audience != "" && !slices.Contains(p.Audience, v.audience):
+	case (v.audience != "" || len(p.Audience) > 0) && !slices.Contains(p.Audience, v.audience):
 		return nil, v.log.forbid(refusedAudience)
 	case v.issuer != "" && p.Issuer != v.issuer:
 		return nil, v.log.forbid(refusedIssuer)

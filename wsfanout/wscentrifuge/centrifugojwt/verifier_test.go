@@ -130,6 +130,13 @@ func TestKindAudienceAndIssuer(t *testing.T) {
 	}
 }
 
+func TestTokenWithAnAudienceNeedsTheOption(t *testing.T) {
+	s := newServer(t, centrifugojwt.Config{Secret: secret})
+	must(s.connect(sign(claims{"sub": "ann"})))
+	s.refuses(s.connect(sign(claims{"sub": "ann", "aud": "mail"})))
+	s.refuses(s.subscribe(sign(claims{"sub": "ann", "aud": []string{"mail"}, "channel": "room"})))
+}
+
 func TestTimes(t *testing.T) {
 	s := newServer(t, centrifugojwt.Config{Secret: secret})
 	later, never := time.Now().Add(time.Hour).Unix(), time.Time{}.Unix()

@@ -33,7 +33,7 @@ func byJWT(secret []byte) func(context.Context, []byte) (wsfanout.Identity, erro
 		// The hub checks the expiry itself, and makes the client fetch a new token.
 		_, err := jwt.ParseWithClaims(string(token), &claims, key,
 			jwt.WithValidMethods([]string{"HS256"}), jwt.WithoutClaimsValidation())
-		if err != nil || len(secret) == 0 || claims.ExpiresAt == nil || claims.Channel != "" {
+		if err != nil || len(secret) == 0 || claims.ExpiresAt == nil || claims.Channel != "" || len(claims.Audience) > 0 {
 			return wsfanout.Identity{}, wsfanout.ErrForbidden
 		}
 

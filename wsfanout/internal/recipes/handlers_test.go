@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/coder/websocket"
@@ -72,6 +73,9 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 		return
 	}
 	defer sub.Close()
+
+	// A line without the prefix would be lost, or taken for a field such as "event".
+	continueData := strings.NewReplacer("\r\n", "\ndata: ", "\r", "\ndata: ", "\n", "\ndata: ")
 	for event := ""; ; {
 		fmt.Fprintf(w, "id: %s\n%s\n", sub.Cursor(), event)
 		if http.NewResponseController(w).Flush() != nil {
@@ -89,7 +93,7 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 		case e.Gap != "":
 			event = "event: reload\ndata:\n"
 		default:
-			event = fmt.Sprintf("data: %s\n", e.Data) // The data is one line of JSON.
+			event = "data: " + continueData.Replace(string(e.Data)) + "\n"
 		}
 	}
 }
@@ -107,7 +111,7 @@ func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsf
 	}
 	defer sub.Close()
 
-	messages := []json.RawMessage{}
+	messages := []any{}
 	reload := false
 	// The first request returns at once, so that the client has a cursor to resume from.
 	for wait := 25 * time.Second; opts.Cursor != "" && len(messages) < 100; wait = 10 * time.Millisecond {
@@ -118,10 +122,13 @@ func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsf
 			break
 		}
 
-		if e.Gap == "" {
-			messages = append(messages, e.Data)
-		} else if !e.Filled {
-			reload = true
+		switch {
+		case e.Gap != "":
+			reload = reload || !e.Filled
+		case json.Valid(e.Data):
+			messages = append(messages, json.RawMessage(e.Data))
+		default:
+			messages = append(messages, string(e.Data))
 		}
 	}
 	json.NewEncoder(w).Encode(map[string]any{"cursor": sub.Cursor(), "messages": messages, "reload": reload})

@@ -155,10 +155,7 @@ export interface Options<Topics = AnyTopics> extends Events<Topics> {
   topics?: string[];
   /** Each of topics that has no cursor begins with its last messages, at most this many. */
   last?: number;
-  /**
-   * Gives each listener its own start, even if its topic is already subscribed. That start is read
-   * from the topic's history, and only that listener gets its messages.
-   */
+  /** @deprecated It has no effect: every listener gets its own start. */
   separateStarts?: boolean;
   /** Topics to resume, as returned by cursors(). */
   cursors?: Record<string, string>;
@@ -177,7 +174,7 @@ export interface Options<Topics = AnyTopics> extends Events<Topics> {
   protocols?: string[];
   /** The client's ID, random by default. A newer connection with the same ID closes the older. */
   client?: string;
-  /** The first backoff (3000) and the longest (300000), in milliseconds before jitter. */
+  /** The first backoff (3000) and the longest (20000, or minRetry), in milliseconds before jitter. */
   minRetry?: number;
   maxRetry?: number;
   /** Milliseconds without a frame after which the client reconnects (80000, more if the hub pings rarely). */
@@ -209,9 +206,8 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
   cursors(): Record<string, string>;
   /**
    * Adds a listener to a topic and returns a function that removes it. The subscription ends with
-   * its last listener. Without the option separateStarts, the start is ignored if the topic has a
-   * listener or is in the options of `connect`, or if the server has subscribed it and a "message"
-   * callback receives it. Without a cursor, the first listener of a topic that the server has
+   * its last listener. Each listener gets its own start, which is read from the history if the topic
+   * is already subscribed. Without a cursor, the first listener of a topic that the server has
    * subscribed gets the messages that no callback has received.
    */
   subscribe<Data>(topic: Untyped<Topics>, handler?: Handler<Data>, start?: Start): () => void;

@@ -621,7 +621,6 @@ class Client {
   /** @type {string | undefined} */ #config;
   /** @type {ReturnType<typeof setInterval> | undefined} */ #watch;
   #starts = 0; // calls of #start
-  #warned = false; // about an ignored start
   #greeted = false;
   #at; // index of the next URL
   #count = 0;
@@ -648,7 +647,7 @@ class Client {
     });
     if (this.#urls.length === 0) throw new TypeError("connect: no URL");
     const o = (this.#o = {
-      ...options, minRetry: options.minRetry ?? 3000, maxRetry: options.maxRetry ?? 300000,
+      ...options, minRetry: options.minRetry ?? 3000, maxRetry: options.maxRetry ?? Math.max(20000, options.minRetry ?? 0),
       silence: options.silence ?? DEFAULT_SILENCE, transport: options.transport ?? "auto",
     });
     this.#ownSilence = options.silence != null;
@@ -761,8 +760,6 @@ class Client {
       this.#change(name, true);
     } else if (vacant || t.unheard) {
       if (t.rewind(cursor, last, vacant)) this.#change(name, true);
-    } else if (!this.#o.separateStarts) {
-      if (hasStart) this.#warnOfIgnoredStart(name);
     } else if (hasStart || t.awaitsBacklog) {
       entry.replay = new Replay(cursor, last, (range) => this.history(name, range), deliver);
     }
@@ -786,14 +783,6 @@ class Client {
         queueMicrotask(() => t.listeners.size === 0 && !t.kept && this.#topics.get(name) === t && this.unsubscribe(name));
       }
     };
-  }
-
-  /** @param {string} name */
-  #warnOfIgnoredStart(name) {
-    if (this.#warned) return;
-
-    this.#warned = true;
-    console.warn(`wsfanout: the start of a listener is ignored, because "${name}" is already subscribed: pass separateStarts: true to connect`);
   }
 
   /** @param {string} name */

@@ -387,7 +387,7 @@ async function withLiveTopic(t, options) {
 }
 
 test("pages of history and live messages join without a repeat", async (t) => {
-  const { client, socket } = await withLiveTopic(t, { separateStarts: true });
+  const { client, socket } = await withLiveTopic(t);
   const say = (type, offset, more) => socket.say({ type, topic: "t", ref: socket.asked.ref, epoch: "1.A", offset, id: `m${offset}`, more });
   const got = [];
   client.subscribe("t", (m) => got.push(m.offset), "1|1.A:1||");
@@ -408,7 +408,7 @@ test("pages of history and live messages join without a repeat", async (t) => {
 for (const [name, start, want] of [["its own start", { last: 1 }, [3, 4]], ["no start", "", [4]]]) {
   test(`a listener with ${name} gets nothing of another's, which spans a failover`, async (t) => {
     let socket;
-    const client = connect("ws://hub.test/", { separateStarts: true, WebSocket: byHand((s) => (socket = s)) });
+    const client = connect("ws://hub.test/", { WebSocket: byHand((s) => (socket = s)) });
     t.after(() => client.close());
     const got = [];
     client.subscribe("t", () => {}, "1|1.A:0||");
@@ -432,7 +432,7 @@ for (const [name, start, want] of [["its own start", { last: 1 }, [3, 4]], ["no 
 
 test("a start that cannot be read is a gap, and later messages arrive", async (t) => {
   const got = [];
-  const { client, socket } = await withLiveTopic(t, { separateStarts: true, ongap: (g) => got.push(g.filled) });
+  const { client, socket } = await withLiveTopic(t, { ongap: (g) => got.push(g.filled) });
   client.subscribe("t", (m) => got.push(m.offset), { last: 2 });
 
   await until("asked", () => socket.asked.type === "history");
@@ -440,17 +440,6 @@ test("a start that cannot be read is a gap, and later messages arrive", async (t
   socket.say({ type: "done", ref: socket.asked.ref, code: "failed" });
   await until("told", () => got.length > 0);
   assert.deepEqual(got, [false, 4]);
-});
-
-test("an ignored start causes one warning", async (t) => {
-  const { client, socket } = await withLiveTopic(t);
-  const warn = t.mock.method(console, "warn", () => {});
-  client.subscribe("t");
-  assert.equal(warn.mock.callCount(), 0);
-
-  for (const start of [{ last: 2 }, "1|1.A:1||"]) await new Promise((onsubscribed) => client.subscribe("t", { onsubscribed }, start));
-  assert.equal(warn.mock.callCount(), 1);
-  assert.notEqual(socket.asked.type, "history");
 });
 
 test("a later listener gets the users, or the count of a large topic", { timeout: 60000 }, async (t) => {

@@ -67,7 +67,7 @@ for (const transport of ["websocket", "sse"]) {
           cursors.push(writer.cursors()[topic]);
         }
 
-        const client = open(t, "/ws", { transport, separateStarts: true });
+        const client = open(t, "/ws", { transport });
         const listen = (start) => new Promise((resolve) => {
           const got = [];
           const onsubscribed = (s) => resolve([s.kind, got]);
@@ -151,8 +151,8 @@ for (const transport of ["websocket", "sse"]) {
         mount({ cursor }); // as under StrictMode
         assert.deepEqual(await publish(mount({ cursor }), 6), [4, 5, 6]);
         const second = [];
-        client.subscribe(topic, (m) => second.push(m.data), { last: 2 });
-        assert.deepEqual(await publish(second, 7), [7]);
+        await new Promise((onsubscribed) => client.subscribe(topic, { onmessage: (m) => second.push(m.data), onsubscribed }, { last: 2 }));
+        assert.deepEqual(await publish(second, 7), [5, 6, 7]);
         assert.equal(client.stats.gaps, 0);
       });
     }

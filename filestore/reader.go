@@ -97,6 +97,14 @@ func (r *reader) Read(b []byte) (int, error) {
 
 		n, err := r.body.Read(b)
 		r.advance(int64(n))
+
+		// A new request is no remedy here. A wrapper that reports too large a size would respond
+		// with bytes from another offset.
+		if err == io.EOF && r.pos < r.end {
+			r.err = fmt.Errorf("%w: %q ends after %d of the %d bytes that its driver reports: %w",
+				ErrCorrupt, r.key, r.pos, r.size, io.ErrUnexpectedEOF)
+			return n, r.err
+		}
 		if err == nil || err == io.EOF {
 			return n, err
 		}

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"regexp"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/nines-go/nines/filestore"
 )
@@ -34,9 +35,10 @@ func (s *Signer) upload(w http.ResponseWriter, r *http.Request, store *filestore
 	// A body whose declared length exceeds the limit is refused without being read.
 	var o filestore.Object
 	var err error = &http.MaxBytesError{Limit: limit}
+	content := &clientReader{r: http.MaxBytesReader(w, r.Body, limit), size: cmp.Or(size, max(r.ContentLength, 0))}
 	if r.ContentLength <= limit {
-		o, err = store.Put(r.Context(), key, http.MaxBytesReader(w, r.Body, limit), &filestore.PutOptions{
-			Size:        cmp.Or(size, max(r.ContentLength, 0)),
+		o, err = store.Put(r.Context(), key, content, &filestore.PutOptions{
+			Size:        content.size,
 			ContentType: contentType,
 			Filename:    query.Get("name"),
 		})
@@ -48,11 +50,29 @@ func (s *Signer) upload(w http.ResponseWriter, r *http.Request, store *filestore
 	case tooLarge:
 		w.Header().Set("Connection", "close") // Otherwise the server first reads a short body.
 		fail(w, http.StatusRequestEntityTooLarge, fmt.Sprintf("the link allows %d bytes", limit))
-	case errors.Is(err, filestore.ErrCorrupt), errors.Is(err, io.ErrUnexpectedEOF):
+	case content.failed.Load():
 		fail(w, http.StatusBadRequest, "the file is incomplete: send it again")
 	case errors.Is(err, filestore.ErrInvalidKey), errors.Is(err, filestore.ErrReadOnly):
 		fail(w, http.StatusConflict, "no file can be stored under this name")
 	default:
 		unavailable(w, r, s.cfg.Logger, err)
 	}
+}
+
+// clientReader is the body of an upload. It notes its own failure, because a lost connection to the
+// storage can give Put the same error.
+type clientReader struct {
+	r      io.Reader
+	size   int64 // the expected number of bytes, or 0 if unknown
+	read   int64
+	failed atomic.Bool // A Read can outlast Put.
+}
+
+func (c *clientReader) Read(b []byte) (int, error) {
+	n, err := c.r.Read(b)
+	c.read += int64(n)
+	if err != nil && (err != io.EOF || c.read < c.size) {
+		c.failed.Store(true)
+	}
+	return n, err
 }

@@ -80,6 +80,9 @@ func (s *Store) beginList(prefix, delimiter string) error {
 		return fmt.Errorf("filestore: list: delimiter %q: %w: use none or a slash",
 			delimiter, errors.ErrUnsupported)
 	}
+	if err := s.checkShared(); err != nil {
+		return fmt.Errorf("filestore: list: %w", err)
+	}
 	return nil
 }
 

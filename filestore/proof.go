@@ -50,8 +50,10 @@ import (
 // Invariants:
 //
 //   - In every state, a node is unready while its own store is wrong (Proof.wrongStore) or it is at
-//     fault in a disagreement (atFaultLocked). It recovers when later checks succeed.
-//   - A node that is not established cannot make an established one unready.
+//     fault in a disagreement (atFaultLocked), and its Store refuses calls (Proof.refusal). It
+//     recovers when later checks succeed.
+//   - A node that is not established cannot make an established one unready, nor one whose store
+//     an established node has confirmed.
 //   - A storage outage or a failed request is not evidence of different stores. It is a warning,
 //     and delays a joining node only until a timeout. Nor does it erase such evidence, which
 //     stands until a probe succeeds or the peer leaves.
@@ -123,7 +125,9 @@ type ProofConfig struct {
 //
 // When two nodes disagree, the one that was not yet established becomes unready, so a
 // misconfigured new node does not stop the others. Among established nodes the minority becomes
-// unready, or both sides in a tie.
+// unready, or both sides in a tie. On such a node, the calls of the Store and of its views and
+// wrappers return ErrNotShared while the Proof runs, so stop it after the servers and jobs, as
+// nines.Run does.
 type Proof struct {
 	cfg  ProofConfig
 	life lifecycle.Life

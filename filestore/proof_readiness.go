@@ -53,7 +53,25 @@ func (p *Proof) Check(context.Context) error {
 	return cmp.Or(fault, warning, p.cfg.Store.usage().Stalled)
 }
 
-// establishLocked ends the joining state if the node has the right store, disagrees with no peer
+// refusal returns an ErrNotShared if Check fails with one, and nil otherwise. It does not wrap the
+// cause, which a caller could take for the state of its own key.
+func (p *Proof) refusal() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	cause := p.wrongStore
+	for id, peer := range p.peers {
+		if err := p.disagreementLocked(id, peer); cause == nil && err != nil && p.atFaultLocked(id) {
+			cause = err
+		}
+	}
+	if cause == nil {
+		return nil
+	}
+	return health.Describe(cause.Error(), ErrNotShared)
+}
+
+// establishLocked ends the joining state if the node has the right store, is at fault with no peer
 // and waits for none. The node is then admitted. Unless a cache may be stale, it is also
 // established if it can write probes, or if it knows the store ID and every peer has sent
 // verdictShared.
@@ -65,7 +83,13 @@ func (p *Proof) establishLocked() {
 	confirmed := p.storeID != ""
 	stale := false
 	for id, peer := range p.peers {
-		if p.disagreementLocked(id, peer) != nil || p.awaitsPeerLocked(id, peer) {
+		if p.disagreementLocked(id, peer) != nil {
+			if p.atFaultLocked(id) {
+				return
+			}
+			continue
+		}
+		if p.awaitsPeerLocked(id, peer) {
 			return
 		}
 		confirmed = confirmed && p.verdicts[id].code == verdictShared
@@ -116,15 +140,16 @@ func (p *Proof) disagreementLocked(id string, peer *peerState) error {
 }
 
 // atFaultLocked reports whether this node must become unready because it disagrees with the peer
-// id. A node that is not established always must, and an established one never must because of a
-// peer that is not. Between established nodes, the established members vote, and this node stays
-// ready only if more of them agree with it than disagree.
+// id. A peer that is not established prevails only over a node that is neither established nor
+// confirmed by an established member. An established peer prevails over a node that is not. Between
+// established nodes, the established members vote, and this node stays ready only if more of them
+// agree with it than disagree.
 func (p *Proof) atFaultLocked(id string) bool {
+	if p.cfg.Cluster.Tag(id, establishedTag) == "" {
+		return !p.established && !p.confirmedLocked()
+	}
 	if !p.established {
 		return true
-	}
-	if p.cfg.Cluster.Tag(id, establishedTag) == "" {
-		return false
 	}
 
 	agreeing := 1 // This node votes for itself.
@@ -140,6 +165,17 @@ func (p *Proof) atFaultLocked(id string) bool {
 	}
 
 	return disagreeing >= agreeing
+}
+
+// confirmedLocked reports whether an established member has found that this node shares its store.
+func (p *Proof) confirmedLocked() bool {
+	for id, peer := range p.peers {
+		agrees := p.verdicts[id].code == verdictShared && p.disagreementLocked(id, peer) == nil
+		if agrees && p.cfg.Cluster.Tag(id, establishedTag) != "" {
+			return true
+		}
+	}
+	return false
 }
 
 // passiveLocked reports whether this node cannot write probes. It then relies on store IDs and on

@@ -25,6 +25,7 @@ type Store struct {
 	closed   atomic.Bool
 	checked  atomic.Pointer[time.Time] // when Check last wrote successfully
 	proof    atomic.Pointer[Proof]     // the one that is running on this store
+	parent   *Store                    // the store of which this is a view or a wrapper, or nil
 
 	puts, gets, stats, deletes, lists, appends, copies,
 	failures, bytesIn, bytesOut,
@@ -49,6 +50,23 @@ func (s *Store) begin(ctx context.Context, op, name string) error {
 	}
 	if err := s.checkConfined(name); err != nil {
 		return fmt.Errorf("filestore: %s: %w", op, cmp.Or(CheckKey(name), err))
+	}
+	if err := s.checkShared(); err != nil {
+		return fmt.Errorf("filestore: %s %q: %w", op, shorten(name), err)
+	}
+	return nil
+}
+
+// checkShared returns ErrNotShared while a Proof finds that this node has the wrong store.
+// Readiness is not enough, because jobs and some load balancers ignore it. A write checks again
+// when it is done, since the verdict may have arrived in the meantime.
+func (s *Store) checkShared() error {
+	for ; s != nil; s = s.parent {
+		if p := s.proof.Load(); p != nil {
+			if err := p.refusal(); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -126,6 +144,9 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 	src, done := newSource(ctx, r)
 	o, err := s.driver.Put(ctx, key, src, opts)
 	done()
+	if err == nil {
+		err = s.checkShared()
+	}
 
 	s.putTime.Add(int64(time.Since(began)))
 	if err == nil {
@@ -139,9 +160,8 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 // If the download is cut, the reader requests the rest of the same version. It returns the error
 // after five attempts or 5 s without a new byte, and ErrPrecondition if that version is gone.
 //
-// The content is complete only if Read returns io.EOF itself, which a [Driver] must not do before
-// the end. Compare with ==, because the error of a failed download can wrap io.EOF or
-// io.ErrUnexpectedEOF.
+// The content is complete only if Read returns io.EOF itself. Compare with ==, because the error of
+// a failed download can wrap io.EOF or io.ErrUnexpectedEOF.
 func (s *Store) Get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error) {
 	r, o, err := s.get(ctx, key, opts)
 	if err != nil {

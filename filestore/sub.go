@@ -27,6 +27,7 @@ func (s *Store) Sub(dir string) (*Store, error) {
 
 	view := New(&sub{d: s.driver, dir: dir + "/"})
 	view.location = &location{s.location.driver, s.location.dir + dir + "/"}
+	view.parent = s
 	return view, nil
 }
 

@@ -13,6 +13,7 @@ import (
 func Wrap(s *Store, wrap func(Driver) Driver) *Store {
 	wrapped := New(wrap(s.driver))
 	wrapped.location = s.location
+	wrapped.parent = s
 	return wrapped
 }
 

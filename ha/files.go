@@ -15,9 +15,10 @@ import (
 // the database, and later calls return the same store. Pass a store to use a bucket, a shared
 // directory or your own [sqlstore.Config] instead.
 //
-// The nodes test that they read each other's files, and a node that does not is unready; see
-// [filestore.Proof]. A store that you pass uses two of the node's tags. A node can prove only one
-// store, so the default store is not tested if the program runs a Proof of its own.
+// The nodes test that they read each other's files, and a node that does not is unready and refuses
+// calls to its store; see [filestore.Proof]. A store that you pass uses two of the node's tags. A
+// node can prove only one store, so the default store is not tested if the program runs a Proof of
+// its own.
 func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Store, error) {
 	var cfg *filestore.ProofConfig
 	if store != nil {

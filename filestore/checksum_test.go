@@ -3,6 +3,7 @@ package filestore_test
 import (
 	"archive/zip"
 	"bytes"
+	"context"
 	"io"
 	"os"
 	"path/filepath"
@@ -21,6 +22,21 @@ func writeAll(t *testing.T, s *filestore.Store, keys ...string) {
 		_, err := s.WriteFile(t.Context(), key, []byte(key), nil)
 		require.NoError(t, err)
 	}
+}
+
+// feigningIfMatch reports IfMatch and ignores it, so that Append rewrites the object.
+type feigningIfMatch struct{ filestore.Driver }
+
+func (d feigningIfMatch) Capabilities() filestore.Capabilities {
+	c := d.Driver.Capabilities()
+	c.IfMatch = true
+	return c
+}
+
+func (d feigningIfMatch) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	plain := *opts
+	plain.IfMatch = ""
+	return d.Driver.Put(ctx, key, r, &plain)
 }
 
 func TestDamageIsNotSpread(t *testing.T) {
@@ -49,7 +65,7 @@ func TestDamageIsNotSpread(t *testing.T) {
 		require.ErrorIs(t, err, filestore.ErrCorrupt)
 		require.ErrorIs(t, s.Move(ctx, "file", "good"), filestore.ErrCorrupt)
 		require.Equal(t, "good", read(t, s, "good"))
-		rewriting := filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return struct{ filestore.Driver }{d} })
+		rewriting := filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return feigningIfMatch{d} })
 		for _, s := range []*filestore.Store{s, rewriting} {
 			_, err = s.Append(ctx, "file", strings.NewReader("more"), nil)
 			require.ErrorIs(t, err, filestore.ErrCorrupt)

@@ -28,9 +28,11 @@
 //   - If the source returns an error, including io.ErrUnexpectedEOF, or does not match
 //     PutOptions.Size or SHA256, nothing is stored.
 //   - Of concurrent calls with IfAbsent or the same IfMatch, on any nodes, one succeeds.
+//   - Concurrent calls of Append lose nothing. A call that is overtaken returns ErrPrecondition.
 //   - A conditional write that returns fs.ErrExist, ErrPrecondition or ErrBusy has stored nothing.
 //     If a lost response leaves that open, the error is none of these.
-//   - A download that is cut resumes from its offset. It never mixes two versions.
+//   - A download that is cut resumes from its offset. It never mixes two versions, and never
+//     ends early without an error.
 //   - Attributes belong to the content that they are returned with.
 //   - No key leads out of its store, its Sub view or its bucket prefix.
 //   - No call gives damaged content a new checksum, and Copy never replaces a copy with it.
@@ -47,7 +49,8 @@
 //   - Copy does not read objects that it skips, unless CopyOptions.Reread is set. Run Verify on the
 //     target after an interruption.
 //   - A rename and a copy inside an S3 server do not read the content, so they find no damage.
-//   - Without Capabilities.IfMatch, one of two concurrent calls of Append can be lost.
+//   - In a directory, an Append can undo a Put, Move or Delete of its key in the instant of its
+//     last step.
 //   - Stat on a network file system may be as old as its attribute cache. Get is always current.
 //   - The store cannot detect a disk or server that confirms a write and then drops it.
 //
@@ -55,7 +58,7 @@
 //
 // A full, throttled or unreachable storage fails the calls that need it, and the store recovers by
 // itself. [Proof.Check] reports such a fault as a warning. Only the wrong store makes a node
-// unready.
+// unready. Its calls then return [ErrNotShared].
 //
 // # Lifecycle and concurrency
 //

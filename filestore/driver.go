@@ -21,8 +21,8 @@ type Driver interface {
 	Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error)
 	// Get opens an object or a range of it. The reader returns bytes of one version only, even if
 	// the key is overwritten or deleted. After a read error, the Store calls Get for the rest, and
-	// continues if Version and Size are the same. The Store takes io.EOF for the end of the range,
-	// so the reader must not return it for a closed connection.
+	// continues if Version and Size are the same. An io.EOF before the end of the range fails the
+	// download with ErrCorrupt, so Size must be that of the content that the reader returns.
 	Get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error)
 	// Stat returns the attributes of an object.
 	Stat(ctx context.Context, key string) (Object, error)
@@ -83,9 +83,10 @@ type AfterLister interface {
 type Appender interface {
 	// Append adds the content of r to an object, as atomically and durably as Put, and keeps its
 	// attributes. It returns fs.ErrNotExist if there is no object. It returns ErrPrecondition if
-	// opts.At is set and is not the object's size, or if the driver supports IfMatch and the object
-	// was replaced during the call. It may return errors.ErrUnsupported before it reads from r;
-	// the Store then rewrites the object.
+	// opts.At is set and is not the object's size, or if another Append came first. A driver
+	// without IfMatch must also obey opts.CheckAt. Append may return errors.ErrUnsupported before
+	// it reads from r, and must if it cannot detect another Append. The Store then rewrites the
+	// object if the driver has IfMatch.
 	Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error)
 }
 

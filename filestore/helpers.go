@@ -99,8 +99,9 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 // object, as it does on S3 below 5 MiB. It never gives damaged content a new checksum, but returns
 // ErrCorrupt.
 //
-// With Capabilities.IfMatch, the second of two concurrent calls gets ErrPrecondition. Otherwise
-// one of them may be lost, so only one node at a time should append to a key.
+// Of two concurrent calls, on any nodes, the second gets ErrPrecondition, has stored nothing, and
+// can be repeated. A store cannot detect that if it lacks Capabilities.IfMatch and its driver has no
+// Append of its own, as dirstore has. It then returns errors.ErrUnsupported.
 func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
 	if err := s.beginWrite(ctx, "append", key); err != nil {
 		return Object{}, err
@@ -117,14 +118,17 @@ func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *Appen
 	src, done := newSource(ctx, r)
 	defer done()
 	o, err := s.append(ctx, key, src, opts)
+	if err == nil {
+		err = s.checkShared()
+	}
 	return o, s.end("append", key, err)
 }
 
 // append lets the driver extend the object if it can, and otherwise rewrites the object.
 func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
-	// An Appender may take an At of 0 for no condition, so the rewrite handles that case.
+	// An Appender may take an At of 0 for no condition, so the rewrite handles that case if it can.
 	wantEmpty := opts.CheckAt && opts.At == 0
-	if a, ok := s.driver.(Appender); ok && !wantEmpty {
+	if a, ok := s.driver.(Appender); ok && !(wantEmpty && s.driver.Capabilities().IfMatch) {
 		counted := &countingReader{r: r} // The result has only the size of the whole object.
 		o, err := a.Append(ctx, key, counted, opts)
 		if !errors.Is(err, errors.ErrUnsupported) {
@@ -133,6 +137,11 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 			}
 			return o, err
 		}
+	}
+
+	if !s.driver.Capabilities().IfMatch {
+		return Object{}, fmt.Errorf("%w: this store cannot detect a concurrent write, which an append "+
+			"would undo: store each piece under a key of its own", errors.ErrUnsupported)
 	}
 	old, o, err := openReader(ctx, s.driver, key, &GetOptions{}, new(atomic.Int64))
 	if err != nil {
@@ -150,9 +159,7 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 	if opts.Size != 0 {
 		put.Size = o.Size + opts.Size
 	}
-	if s.driver.Capabilities().IfMatch {
-		put.IfMatch = o.Version
-	}
+	put.IfMatch = o.Version
 
 	longer, err := s.driver.Put(ctx, key, io.MultiReader(newCheckedReader(old, o), r), put)
 	if err == nil {

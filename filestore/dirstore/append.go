@@ -41,7 +41,8 @@ func (v *volume) keepsSpares() bool { return v.local && v.links.Load() == linksW
 // fi then includes uncommitted bytes, so the caller must check that the key has that version.
 func (v *volume) mayBeSpare(fi fs.FileInfo) bool { return v.local && fi.Size() >= minSpare }
 
-// Append stages the old content followed by that of r, and commits it like a Put.
+// Append stages the old content followed by that of r, and commits it like a Put, but under
+// a claim on the key.
 func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
 	opts = cmp.Or(opts, &filestore.AppendOptions{})
 
@@ -51,7 +52,7 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 			return err
 		}
 		defer old.file.Close()
-		if size := old.info.Size(); opts.At != 0 && opts.At != size {
+		if size := old.info.Size(); (opts.At != 0 || opts.CheckAt) && opts.At != size {
 			return fmt.Errorf("%w: it has %d bytes, not %d", filestore.ErrPrecondition, size, opts.At)
 		}
 
@@ -123,7 +124,7 @@ func (st *staged) copyFrom(old opened) error {
 	return err
 }
 
-// errReplaced is the error of an Append that could not read the old content to its end.
+// errReplaced is the error of an Append that another write has overtaken.
 var errReplaced = fmt.Errorf("%w: it was replaced during the append", filestore.ErrPrecondition)
 
 // claimSpare makes the spare the staged file. Of concurrent callers, only one can rename it.

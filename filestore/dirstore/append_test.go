@@ -3,6 +3,7 @@
 package dirstore_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -30,7 +31,10 @@ func bytesWritten(t *testing.T) (n int) {
 
 func appendPiece(t *testing.T, s *filestore.Store, i int) string {
 	piece := strings.Repeat(string(rune('0'+i)), 64<<10)
-	_, err := s.Append(t.Context(), "k", strings.NewReader(piece), nil)
+	err := filestore.ErrPrecondition
+	for errors.Is(err, filestore.ErrPrecondition) {
+		_, err = s.Append(t.Context(), "k", strings.NewReader(piece), nil)
+	}
 	assert.NoError(t, err)
 	return piece
 }

@@ -17,6 +17,7 @@ package dirstore
 //   - A shard is one of the 256 folders of records below .nines/meta.
 //   - A staged file is new content under a temporary name.
 //   - A spare is the file that an Append has replaced, which the next Append extends.
+//   - A claim is the right of one Append to replace the file of a key.
 //
 // Files:
 //
@@ -24,7 +25,7 @@ package dirstore
 //	volume.go    opening and preparing a volume; remount.go replaces it
 //	await.go     calls that end with their context
 //	put.go       Put, and the commit of every write; stage.go writes the staged file
-//	append.go    Append and the spares
+//	append.go    Append and the spares; claim.go orders concurrent appends
 //	rename.go, delete.go   Rename, Delete and DeleteBatch
 //	get.go       Get and Stat; content.go is the reader, and cached_linux.go avoids blocking
 //	list.go      the walk of a listing; folder.go sorts names, and index.go finds their records

@@ -16,7 +16,8 @@
 //
 // Move renames the file. On a local Linux file system, Append writes each byte twice in total and
 // keeps a second copy of a growing object in .nines/tmp. A later write removes that copy after an
-// idle hour, or when the disk is full. Elsewhere, each Append copies the object.
+// idle hour, or when the disk is full. Elsewhere, each Append copies the object. A process that dies
+// in the last step of an Append delays the next Append to that key by up to two seconds.
 //
 // A listing reads the names of a folder once, unless they exceed 4 MiB. It takes one stat call for
 // each file that it yields, and three more calls to read the file's attributes if it has any. It

@@ -106,6 +106,14 @@ func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
 	key := st.meta.Key
 	temp := st.meta.Source
 
+	if st.extends != nil {
+		release, err := st.claim(ctx)
+		if err != nil {
+			return filestore.Object{}, err
+		}
+		defer release()
+	}
+
 	old, _ := v.root.Lstat(key)
 	if old != nil {
 		defer v.freeLater(key, old)()
@@ -114,7 +122,11 @@ func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
 		st.keepSpare()
 	}
 
-	if err := v.place(ctx, temp, st.info, key, st.ifAbsent); err != nil {
+	err := v.place(ctx, temp, st.info, key, st.ifAbsent)
+	if st.extends != nil && errors.Is(err, fs.ErrNotExist) { // Another Append has revoked the claim.
+		err = errReplaced
+	}
+	if err != nil {
 		return filestore.Object{}, err
 	}
 
@@ -179,8 +191,10 @@ func (v *volume) place(ctx context.Context, from string, fi fs.FileInfo, key str
 			return v.syncDir(dir)
 		}
 
+		// NFS may have sent the request twice. The inode alone does not show that, because another
+		// file can reuse that of a staged file whose claim was revoked.
 		now, statErr := v.root.Lstat(key)
-		if statErr == nil && os.SameFile(now, fi) { // NFS sent the request twice.
+		if statErr == nil && os.SameFile(now, fi) && version(now) == version(fi) {
 			return v.syncDir(dir)
 		}
 		if statErr == nil && now.IsDir() { // An empty folder is not an object.

@@ -25,6 +25,9 @@ const (
 
 func newTempName() string { return path.Join(tempDir, rand.Text()) }
 
+// tempID returns the random part of the name of a temporary file.
+func tempID(name string) string { return strings.TrimPrefix(path.Base(name), besidePrefix) }
+
 // createTemp creates a temporary file in tempDir or, if beside is set, in the folder of key.
 func (v *volume) createTemp(key string, beside bool) (name string, f *os.File, err error) {
 	name = newTempName()
@@ -97,6 +100,16 @@ func (v *volume) sweep(ctx context.Context, spareAge time.Duration) {
 				continue
 			}
 
+			if strings.HasSuffix(name, claimSuffix) {
+				holders, _ := v.readNames(name, 0)
+				for _, id := range holders {
+					if v.isOldClaim(name, id) {
+						v.removeClaim(name, id)
+					}
+				}
+				_ = v.removeDir(name)
+				continue
+			}
 			if strings.HasSuffix(name, pointerSuffix) {
 				if b, _ := v.readSmall(name); strings.HasPrefix(path.Base(string(b)), besidePrefix) {
 					name = string(b)

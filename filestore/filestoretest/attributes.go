@@ -59,7 +59,9 @@ func headers(t *testing.T, s *filestore.Store) {
 		require.Equal(t, packed.String(), get(t, s, "k"))
 		check(s.Copy(ctx, "k", "copy"))
 		require.NoError(t, s.Move(ctx, "copy", "moved"))
-		check(s.Append(ctx, "moved", bytes.NewReader(packed.Bytes()), nil))
+		if canAppend(t, s) {
+			check(s.Append(ctx, "moved", bytes.NewReader(packed.Bytes()), nil))
+		}
 		check(s.Stat(ctx, "moved"))
 		require.NoError(t, s.Delete(ctx, "moved"))
 	}

@@ -71,6 +71,10 @@ func extremeRanges(t *testing.T, s *filestore.Store) {
 
 // appendAtZero checks that CheckAt accepts an empty object and no other.
 func appendAtZero(t *testing.T, s *filestore.Store) {
+	if !canAppend(t, s) {
+		t.Skip("the store refuses Append")
+	}
+
 	put(t, s, "k", "")
 	for _, want := range []error{nil, filestore.ErrPrecondition} {
 		_, err := s.Append(t.Context(), "k", strings.NewReader("one"), &filestore.AppendOptions{CheckAt: true})

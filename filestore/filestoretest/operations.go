@@ -196,9 +196,30 @@ func copyAndMove(t *testing.T, s *filestore.Store) {
 	require.Equal(t, []string{"a/from", "b/to +ä%2f"}, listed(t, s, "", ""))
 }
 
+// canAppend reports whether s has Append. Only a store that cannot detect a concurrent one may
+// refuse it, and must then leave the object as it is.
+func canAppend(t *testing.T, s *filestore.Store) bool {
+	if c := s.Capabilities(); c.Append || c.IfMatch {
+		return true
+	}
+
+	put(t, s, "trial", "one")
+	_, err := s.Append(t.Context(), "trial", strings.NewReader("x"), nil)
+	if err != nil {
+		require.ErrorIs(t, err, errors.ErrUnsupported)
+		require.Equal(t, "one", get(t, s, "trial"))
+	}
+	require.NoError(t, s.Delete(t.Context(), "trial"))
+	return err == nil
+}
+
 // appending checks Append, its conditions, and that a failed one changes nothing.
 func appending(t *testing.T, s *filestore.Store) {
 	ctx := t.Context()
+	if !canAppend(t, s) {
+		t.Skip("the store refuses Append")
+	}
+
 	_, err := s.Append(ctx, "k", strings.NewReader("x"), nil)
 	require.ErrorIs(t, err, fs.ErrNotExist)
 
@@ -227,11 +248,8 @@ func appending(t *testing.T, s *filestore.Store) {
 	require.Equal(t, "one two three", get(t, s, "k"))
 	require.Equal(t, []string{"k"}, listed(t, s, "", ""))
 
-	if !s.Capabilities().IfMatch {
-		return
-	}
 	var wg sync.WaitGroup
-	for range 4 { // With conditional writes, no concurrent append is lost.
+	for range 4 { // No concurrent append is lost.
 		wg.Go(func() {
 			for done := 0; done < 5; {
 				_, err := s.Append(ctx, "k", strings.NewReader("."), nil)
@@ -351,10 +369,12 @@ func views(t *testing.T, s *filestore.Store) {
 	o, err := sub.Copy(ctx, "a/b", "c")
 	require.NoError(t, err)
 	require.Equal(t, "c", o.Key)
-	o, err = sub.Append(ctx, "c", strings.NewReader("!"), nil)
-	require.NoError(t, err)
-	require.Equal(t, "c", o.Key)
-	require.Equal(t, "text!", get(t, sub, "c"))
+	if canAppend(t, sub) {
+		o, err = sub.Append(ctx, "c", strings.NewReader("!"), nil)
+		require.NoError(t, err)
+		require.Equal(t, "c", o.Key)
+		require.Equal(t, "text!", get(t, sub, "c"))
+	}
 
 	_, err = sub.WriteFile(ctx, "../x", nil, nil)
 	require.ErrorIs(t, err, filestore.ErrInvalidKey)

@@ -106,7 +106,10 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		return filestore.Object{}, fmt.Errorf("%w: it has %d bytes, not %d",
 			filestore.ErrPrecondition, o.Size, opts.At)
 	}
-	if o.Size < minPart { // It is too small to be a part, so the Store rewrites it.
+
+	// The Store rewrites an object that is too small to be a part. It also decides what to do if
+	// the upload could undo a concurrent write.
+	if o.Size < minPart || !d.server().partsIfMatch {
 		return filestore.Object{}, errors.ErrUnsupported
 	}
 
@@ -114,9 +117,7 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 	if opts.Size != 0 {
 		put.Size = o.Size + opts.Size
 	}
-	if d.server().partsIfMatch {
-		put.IfMatch = o.Version
-	}
+	put.IfMatch = o.Version
 
 	copySize, partSize, err := d.appendPartSizes(o.Size, opts.Size, put.Size)
 	if err != nil {

@@ -84,7 +84,7 @@ func (d *driver) Capabilities() filestore.Capabilities {
 		IfAbsent:         f.ifAbsent,
 		IfMatch:          f.ifMatch,
 		Copy:             d.canCopy.Load(),
-		Append:           d.canCopyParts.Load(),
+		Append:           d.canCopyParts.Load() && f.partsIfMatch,
 		FlatKeys:         f.flat,
 		HidesKeys:        f.hidesBelow,
 		LiteralBackslash: f.literalBackslash,

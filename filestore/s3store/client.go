@@ -1,14 +1,13 @@
 package s3store
 
 import (
-	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/nines-go/nines/filestore/internal/attempt"
+	"github.com/nines-go/nines/internal/textfile"
 )
 
 // connect creates the driver's two clients, which differ only in how long a request may stall. It
@@ -54,7 +54,7 @@ func (d *driver) connect() (err error) {
 // transport.
 func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 	c := &d.cfg
-	region := c.Region
+	region := cmp.Or(c.Region, regionOf(c.Endpoint))
 	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
 		region = "us-east-1"
 	}
@@ -76,10 +76,15 @@ func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 		Transport:    transport,
 		BucketLookup: c.lookup(),
 	})
-	if err == nil && c.Trace != nil {
+	if err != nil {
+		return nil, err
+	}
+
+	keepEndpoint(core.Client, c.Bucket)
+	if c.Trace != nil {
 		core.TraceOn(traceWriter{&d.tracing, c.Trace})
 	}
-	return core, err
+	return core, nil
 }
 
 // traceWriter serializes the traces of concurrent requests.
@@ -108,16 +113,16 @@ func (c *Config) roots() (*x509.CertPool, error) {
 		return nil, nil
 	}
 
-	pem, err := os.ReadFile(c.CAFile)
+	pem, err := textfile.Read(c.CAFile)
 	if err != nil {
-		return nil, fmt.Errorf("s3store: Config.CAFile: %w", err)
+		return nil, fmt.Errorf("s3store: Config.CAFile must be a PEM file: %w", err)
 	}
 
 	pool, err := x509.SystemCertPool()
 	if err != nil {
 		pool = x509.NewCertPool()
 	}
-	if !pool.AppendCertsFromPEM(bytes.TrimPrefix(pem, []byte("\ufeff"))) {
+	if !pool.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("s3store: Config.CAFile %q has no certificate: give a PEM file", c.CAFile)
 	}
 	return pool, nil

@@ -34,14 +34,15 @@ type Config struct {
 	Bucket string
 	// Prefix is a folder that holds all keys, so that several stores can share a bucket.
 	Prefix string
-	// Endpoint is the server as host or host:port; default s3.amazonaws.com.
+	// Endpoint is the server as host or host:port; default s3.amazonaws.com, which stands for the
+	// dual-stack endpoint of the bucket's region.
 	Endpoint string
 	// PublicEndpoint is the URL at which browsers reach the server, such as
 	// "https://files.example.com", without a path. It is used only for signed links. A proxy there
 	// must pass the Host header on unchanged. The default is Endpoint.
 	PublicEndpoint string
-	// Region is the bucket's region. By default it is looked up on Amazon S3, and is us-east-1
-	// elsewhere.
+	// Region is the bucket's region. On Amazon S3, the default is the one that Endpoint names, or
+	// else it is looked up. Elsewhere it is us-east-1.
 	Region string
 
 	// AccessKey and SecretKey sign requests. Temporary keys also need SessionToken. Without them
@@ -140,6 +141,9 @@ func (c *Config) complete() error {
 	}
 	if u, err := url.Parse("x://" + c.Endpoint); err != nil || u.Host != c.Endpoint || u.Hostname() == "" {
 		bad("Endpoint", fmt.Sprintf("%q", redact(c.Endpoint)), "give host or host:port without https:// and without a path; NoTLS chooses plain HTTP")
+	}
+	if region := regionOf(c.Endpoint); region != "" && c.Region != "" && c.Region != region {
+		bad("Region", fmt.Sprintf("%q", c.Region), "Endpoint is in "+region+": give the bucket's region in both, or remove one")
 	}
 
 	if (c.AccessKey == "") != (c.SecretKey == "") {

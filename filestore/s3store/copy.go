@@ -217,11 +217,18 @@ func (d *driver) cannotCopyParts(err error) bool {
 // copyPart copies a range of an object, or all of it if length is -1.
 func (u *upload) copyPart(ctx context.Context, from filestore.Object, number int, offset, length int64) (minio.CompletePart, error) {
 	d := u.d
+	var result copiedPart
+	ctx = context.WithValue(ctx, copiedPartKey{}, &result)
 	part, err := d.slow.CopyObjectPart(ctx, d.cfg.Bucket, d.key(from.Key), d.cfg.Bucket, d.key(u.key),
 		u.id, number, offset, length, map[string]string{"x-amz-copy-source-if-match": from.Version})
 	if err == nil {
 		d.canCopyParts.Store(true)
 	}
 	part.ETag = strings.Trim(part.ETag, `"`)
+
+	// If an upload names a checksum algorithm, Amazon requires the checksum of every part.
+	if d.cfg.Checksum == "crc32c" {
+		part.ChecksumCRC32C = result.ChecksumCRC32C
+	}
 	return part, err
 }

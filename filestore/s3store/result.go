@@ -50,10 +50,20 @@ func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 
+	if result, ok := r.Context().Value(copiedPartKey{}).(*copiedPart); ok && writes {
+		_ = xml.Unmarshal(body, result) // The client reports a document that does not parse.
+	}
+
 	res.Body = io.NopCloser(bytes.NewReader(body))
 	res.ContentLength = int64(len(body))
 	return res, nil
 }
+
+// copiedPart is what the client drops from the result of UploadPartCopy before its version 7.3.
+// checkedResults fills in the one that the request's context has under copiedPartKey.
+type copiedPart struct{ ChecksumCRC32C string }
+
+type copiedPartKey struct{}
 
 // refusedByServer reports whether a server error says that nothing was stored. Status 503 without
 // an error document may come from a proxy that has lost the real response. A refusal has status 500

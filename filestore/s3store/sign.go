@@ -137,13 +137,18 @@ func (d *driver) linkClient(ctx context.Context) (*minio.Client, error) {
 	}
 
 	u, _ := d.cfg.publicURL()
-	return minio.New(u.Host, &minio.Options{
+	client, err := minio.New(u.Host, &minio.Options{
 		Creds:        d.creds,
 		Secure:       u.Scheme == "https",
 		Region:       region,
 		BucketLookup: d.cfg.lookup(),
 		Transport:    http.DefaultTransport,
 	})
+	if err != nil {
+		return nil, err
+	}
+	keepEndpoint(client, d.cfg.Bucket)
+	return client, nil
 }
 
 // publicURL parses PublicEndpoint and reports whether it is valid.

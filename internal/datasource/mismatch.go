@@ -110,7 +110,9 @@ func Mismatch(d dialect.Dialect, dsn string) string {
 			return "has a scheme other than postgres://: correct it"
 		case pairs:
 			return misreadPairs(dsn)
-		case !postgres && !pgxRegistered.MatchString(dsn):
+		case postgres:
+			return misreadURL(dsn)
+		case !pgxRegistered.MatchString(dsn):
 			return "is neither key=value pairs nor a URL: use host=… user=… dbname=…, or postgres://…"
 		}
 	case dialect.MySQL:
@@ -176,12 +178,37 @@ var (
 		`(?i:datestyle|intervalstyle|timezone|role|seed|jit|geqo|xmlbinary|xmloption))$`)
 
 	// The key and value patterns match a pair that was meant to name the server.
-	serverKey   = regexp.MustCompile(`^\w+_(?i:host|url|uri|dsn)$`)
+	serverKey   = regexp.MustCompile(`^(\w+_(?i:host|url|uri|dsn)|(?i:host)_\w+)$`)
 	serverValue = regexp.MustCompile(`^"?(jdbc:|postgres(ql)?://|(host|port|user|dbname|password)=)`)
+
+	// A wrong separator, or a missing value, makes the next pair a part of a value.
+	swallowedPair = regexp.MustCompile(`(^|[;,&])(host|port|user|dbname|password)=`)
 
 	// A host that is not the path of a socket has none of these characters.
 	invalidHost = regexp.MustCompile(`(^|,)[^/@,][^/\\,]*[=;"@]|://|^"`)
 )
+
+// misreadURL is Mismatch for a URL of PostgreSQL.
+func misreadURL(dsn string) string {
+	u, err := url.Parse(dsn)
+	if err != nil {
+		return "" // Refusal asks the driver.
+	}
+	if strings.Contains(u.Path, "@") && strings.Contains(u.Path, ":") {
+		return "has a login in place of its database: use " + forms[dialect.Postgres]
+	}
+
+	query := u.Query()
+	if u.Host != "" || query.Has("host") || query.Has("hostaddr") || query.Has("service") {
+		return ""
+	}
+	for key := range query {
+		if serverKey.MatchString(key) || (!strings.ContainsAny(key, "_.") && !plainKey.MatchString(key)) {
+			return "names no host, and has an option that PostgreSQL would refuse: use " + forms[dialect.Postgres]
+		}
+	}
+	return ""
+}
 
 // misreadPairs is Mismatch for PostgreSQL's key=value form. Its text names no key, because one may
 // be the end of a password that lacks its quotes.
@@ -198,13 +225,16 @@ func misreadPairs(dsn string) string {
 		freeText := secretKey.MatchString(p.key) || strings.Contains(p.key, ".")
 		unknownKey := !strings.ContainsAny(p.key, "_.") && !plainKey.MatchString(p.key)
 		meantAsServer := serverKey.MatchString(p.key) || (!freeText && serverValue.MatchString(p.value))
+		onlyURL := len(pairs) == 1 && !secretKey.MatchString(p.key) && isPostgresURL(p.value)
 
 		switch {
 		case !validKey.MatchString(p.key):
 			return "has text that is not a key=value pair: " + remedy
 		case p.key == "host" && invalidHost.MatchString(p.value):
 			return "has a host that is neither a name, an address nor a path: " + remedy
-		case !namesServer && (unknownKey || meantAsServer):
+		case slices.Contains([]string{"user", "dbname", "database"}, p.key) && swallowedPair.MatchString(p.value):
+			return "has a user or database that contains another pair: " + remedy
+		case !namesServer && (unknownKey || meantAsServer || onlyURL):
 			return "names no host, and has a pair that PostgreSQL would refuse: " + remedy
 		}
 	}

@@ -102,3 +102,21 @@ func FuzzUnescapedPassword(f *testing.F) {
 		require.Equal(t, login+"b/shop", datasource.ParseHostList(login+"a,b/shop").Select([]int{1}, nil))
 	})
 }
+
+func TestLoginInTheWrongPlaceIsRefused(t *testing.T) {
+	for _, dsn := range []string{
+		"postgres:///app:secret@db/app",
+		"postgres://db/app:secret@db/app",
+		"postgres:///app?hots=db&password=secret",
+		"user=app;password=secret;host=db",
+		"user=app,password=secret,host=db",
+		"user= password=secret host=db",
+		"host=db dbname= password=secret",
+		"host_name=db user=app password=secret",
+		"spring.datasource.url=postgres://app:secret@db/app",
+	} {
+		why := datasource.Mismatch(dialect.Postgres, dsn)
+		assert.NotEmpty(t, why, dsn)
+		assert.NotContains(t, why, "secret")
+	}
+}

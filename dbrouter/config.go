@@ -36,7 +36,8 @@ type Config struct {
 	OpenWithoutMaster bool
 
 	// Connector, if set, replaces the registered driver. Use it for wrapped drivers, tracing (see
-	// examples/tracing) and passwords that change. DriverName then only selects the SQL dialect.
+	// examples/tracing) and passwords that change. DriverName then selects the SQL dialect, and
+	// must be "postgres" for a wrapped lib/pq, which needs corrections.
 	// If a data source lists several hosts and a dial is slow, Connector is also called with parts
 	// of that list, possibly concurrently.
 	Connector func(dataSource string) (driver.Connector, error)

@@ -64,7 +64,7 @@ type MutexOptions struct {
 
 const (
 	maxOwner        = 160
-	poolTestTimeout = 5 * time.Second
+	poolTestTimeout = 10 * time.Second
 	waitLogInterval = 10 * time.Second
 	failureTTL      = 5 * time.Second // longer than a Lock that waits needs for its next attempt
 	warningTTL      = time.Minute

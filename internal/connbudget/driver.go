@@ -91,6 +91,9 @@ func Generation(db any) uint64 {
 	return 0
 }
 
+// IsLibPQConn reports whether a driver's connection is lib/pq's, possibly below a wrapper.
+func IsLibPQConn(conn any) bool { return dialect.IsLibPQ(innermost(conn)) }
+
 // socketOf returns the driver's connection if it is lib/pq's, and otherwise nil. The other drivers
 // close their socket when a context ends. lib/pq only asks the server to cancel, so a silent
 // connection would keep its place in the pool until TCP gives up. Its Close method may run beside a

@@ -10,7 +10,6 @@ import (
 	"weak"
 
 	"github.com/nines-go/nines/internal/connbudget"
-	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/pooler"
@@ -19,8 +18,13 @@ import (
 var errMixesStatements = health.Describe("this pool of lib/pq leads to a transaction pooler, so a call could run "+
 	"another client's statement: open the database with ha.Connect or dbrouter.Open, or use pgx", ErrUnsafe)
 
+// errUntestedPooler is no ErrUnsafe, because a later attempt can succeed.
+var errUntestedPooler = errors.New("this pool of lib/pq leads to a pooler, and has no second connection to test " +
+	"for transaction mode, in which a call could run another client's statement: allow two connections, " +
+	"open the database with ha.Connect or dbrouter.Open, or use pgx")
+
 // secondConnTimeout bounds the wait for a second connection of a pool, which may have no other.
-const secondConnTimeout = 2 * time.Second
+const secondConnTimeout = 5 * time.Second
 
 // A poolTest lets the parts that share a pool test it once.
 type poolTest struct {
@@ -67,41 +71,56 @@ func RequireOwnStatements(ctx context.Context, db connbudget.DB, d dialect.Diale
 	if test.passed {
 		return nil
 	}
-	_, err := connbudget.Await(ctx, 0, func(ctx context.Context) (struct{}, error) { return struct{}{}, testPool(ctx, db) })
-	test.passed = err == nil
+	passed, err := connbudget.Await(ctx, 0, func(ctx context.Context) (bool, error) { return testPool(ctx, db) })
+	test.passed = passed
 	return err
 }
 
-func testPool(ctx context.Context, db connbudget.DB) error {
+// testPool returns false without an error if the pool may be used, but has to be tested again.
+func testPool(ctx context.Context, db connbudget.DB) (passed bool, err error) {
 	conn, release, err := connbudget.Checkout(ctx, db)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer release()
 	if !connbudget.IsLibPQ(conn) {
-		return nil
+		return true, nil
 	}
 
 	route, err := pooler.RouteOf(ctx, forDetector(conn))
-	if err != nil {
-		return err
+	if err != nil || route == pooler.Direct {
+		return err == nil, err
 	}
-	shared, err := pooler.NewDetector().Shares(ctx, route, forDetector(conn), func(opening context.Context) (pooler.Conn, func(), error) {
-		opening, cancel := cpulag.WithTimeout(opening, secondConnTimeout)
-		defer cancel()
-		other, err := connbudget.Connect(opening, db)
+
+	refusal := errMixesStatements
+	switch shared, err := pooler.Compare(ctx, route, forDetector(conn), secondConn(db), secondConnTimeout); {
+	case err == nil && !shared:
+		return true, nil
+	case err == nil:
+	case !errors.Is(err, pooler.ErrUntested):
+		return false, err
+	case route == pooler.Unknown:
+		return false, ctx.Err() // A small or busy pool is not refused without any sign of a pooler.
+	default:
+		refusal = errUntestedPooler
+	}
+
+	if safe, err := sendsOneExchange(ctx, conn); safe || err != nil {
+		return safe, err
+	}
+	return false, refusal
+}
+
+func secondConn(db connbudget.DB) pooler.Opener {
+	return func(ctx context.Context) (pooler.Conn, func(), error) {
+		if connbudget.Size(db) == 1 {
+			return pooler.Conn{}, nil, errors.New("the pool has only one")
+		}
+		other, err := connbudget.Connect(ctx, db)
 
 		// After a timeout, Close would wait for the statement that a full pooler has queued.
 		return forDetector(other), func() { go other.Close() }, err
-	})
-	if errors.Is(err, pooler.ErrUntested) {
-		return ctx.Err() // A small or busy pool is not refused without any sign of a pooler.
 	}
-	if err != nil || !shared {
-		return err
-	}
-
-	return requireOneExchange(ctx, conn)
 }
 
 func forDetector(conn *sql.Conn) pooler.Conn {
@@ -116,18 +135,16 @@ func forDetector(conn *sql.Conn) pooler.Conn {
 	}
 }
 
-// requireOneExchange tests for binary_parameters, with which lib/pq sends a statement together with its
+// sendsOneExchange tests for binary_parameters, with which lib/pq sends a statement together with its
 // arguments. The server then reads four digits as the bytes of another number.
-func requireOneExchange(ctx context.Context, conn *sql.Conn) error {
+func sendsOneExchange(ctx context.Context, conn *sql.Conn) (bool, error) {
 	tx, err := conn.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer tx.Rollback()
 
 	var n int
-	if err := tx.QueryRowContext(ctx, `SELECT $1::int`, []byte("1234")).Scan(&n); err != nil || n != 1234 {
-		return err
-	}
-	return errMixesStatements
+	err = tx.QueryRowContext(ctx, `SELECT $1::int`, []byte("1234")).Scan(&n)
+	return err == nil && n != 1234, err
 }

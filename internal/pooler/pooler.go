@@ -4,10 +4,10 @@
 //
 // No query shows a pooler's mode, so the detection has two steps:
 //
-//  1. RouteOf sends one query, which proves of most direct connections that they are direct. A TCP
-//     proxy passes the login on unchanged, and so counts as direct.
-//  2. For any other connection, Alternate compares the sessions that it and a second one get. That
-//     tells a transaction pooler from a session pooler.
+//  1. RouteOf sends one query, which proves of most direct connections that they are direct, and of
+//     most others that they are not. A TCP proxy passes the login on unchanged, and counts as direct.
+//  2. Unless a connection is direct, Alternate compares the sessions that it and a second one get.
+//     That tells a transaction pooler from a session pooler.
 //
 // A Detector combines both for the connections of one data source.
 package pooler
@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
@@ -32,6 +33,8 @@ type Conn struct {
 	LibPQ bool
 	// PID is the result of LoginPID.
 	PID uint32
+	// DialedAt is when its dial began, if that is known.
+	DialedAt time.Time
 }
 
 // A Route says who has accepted the login of a connection.
@@ -44,17 +47,21 @@ const (
 	Relayed       // a pooler of any mode, or a proxy that logs in by itself
 )
 
-const sessionQuery = `SELECT pg_backend_pid()`
+// sessionQuery names a session, also among several servers behind one address.
+const sessionQuery = `SELECT pg_backend_pid() || ' ' || extract(epoch FROM pg_postmaster_start_time())`
 
-// LoginQuery returns the session's process ID, and the names of the settings that its login has made.
-const LoginQuery = `SELECT concat_ws(' ', pg_backend_pid(), string_agg(name, ' '))
+// LoginQuery returns the session's age in microseconds, or 0 if that is hidden, and the names of the
+// settings that its login has made.
+const LoginQuery = `SELECT concat_ws(' ',
+	coalesce((SELECT (extract(epoch FROM statement_timestamp()-backend_start)*1000000)::bigint
+		FROM pg_stat_get_activity(pg_backend_pid())), 0), string_agg(name, ' '))
 	FROM pg_settings WHERE source='client'`
 
 // RouteOf returns the route of c.
 func RouteOf(ctx context.Context, c Conn) (Route, error) {
 	// A pooler invents the process ID that it sends with the login.
 	if c.PID != 0 {
-		pid, err := c.Value(ctx, sessionQuery)
+		pid, err := c.Value(ctx, `SELECT pg_backend_pid()`)
 		if err != nil || pid != strconv.Itoa(int(c.PID)) {
 			return Relayed, err
 		}
@@ -72,8 +79,14 @@ func RouteOf(ctx context.Context, c Conn) (Route, error) {
 	case err != nil:
 		return Unknown, err
 	case len(settings) == 0, slices.Contains(settings, "extra_float_digits"):
-		return Direct, nil // Only an imitation of a server returns no ID.
+		return Direct, nil // Only an imitation of a server returns nothing.
 	case c.LibPQ && !slices.Contains(settings, "client_encoding"):
+		return Relayed, nil
+	}
+
+	// A session that is older than the dial was opened for another client.
+	age, _ := strconv.ParseInt(settings[0], 10, 64)
+	if !c.DialedAt.IsZero() && time.Duration(age)*time.Microsecond > time.Since(c.DialedAt) {
 		return Relayed, nil
 	}
 	return Unknown, nil

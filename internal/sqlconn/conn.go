@@ -10,6 +10,7 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/pooler"
 	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
@@ -33,8 +34,9 @@ const cancelGrace = 100 * time.Millisecond
 type Conn struct {
 	base      driver.Conn
 	pool      *Connector
-	stuck     *atomic.Int64 // Connector.abandoned when the connection was opened
-	shared    bool          // a pooler shares the sessions
+	stuck     *atomic.Int64  // Connector.abandoned when the connection was opened
+	finding   pooler.Finding // what was known when the connection was set up
+	shared    bool           // a pooler shares the sessions
 	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
@@ -368,7 +370,8 @@ const silentPing = 500 * time.Millisecond
 
 // ResetSession is called before the connection is used again.
 func (c *Conn) ResetSession(ctx context.Context) error {
-	if c.abandoned.Load() || c.discard || c.renewals != c.pool.renewals.Load() || c.dead() {
+	outdated := c.renewals != c.pool.renewals.Load() || c.finding != c.pool.Detector.Finding()
+	if c.abandoned.Load() || c.discard || outdated || c.dead() {
 		return driver.ErrBadConn
 	}
 

@@ -43,7 +43,7 @@ type Options struct {
 	Detector *pooler.Detector
 	// Probes says that the connections serve only the router's own queries, which change no session.
 	Probes bool
-	// Plain says that the pool has no router. Any of its statements is taken to write.
+	// Plain says that the pool has no router.
 	Plain bool
 	// Served, if set, is called when a statement outside a transaction or a BEGIN has succeeded behind
 	// a pooler, which shows that it hands out sessions.
@@ -173,7 +173,7 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 	}
 	login := time.Since(began)
 
-	shared, err := c.adaptToPooler(ctx, conn)
+	shared, err := c.adaptToPooler(ctx, conn, began)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"math"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/pooler"
@@ -30,12 +31,13 @@ func LibPQ(base driver.Connector, dsn string, detector *pooler.Detector) driver.
 type plainConnector struct{ *Connector }
 
 func (c plainConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	began := time.Now()
 	conn, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if _, err := c.adaptToPooler(ctx, conn); err != nil {
+	if _, err := c.adaptToPooler(ctx, conn, began); err != nil {
 		return nil, err
 	}
 	return conn, nil

@@ -3,7 +3,9 @@ package sqlconn
 import (
 	"context"
 	"database/sql/driver"
+	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
@@ -11,31 +13,39 @@ import (
 )
 
 // Shared reports whether the sessions are known to be shared, by Options.Pooler or by detection.
-func (c *Connector) Shared() bool { return c.Pooler || c.Detector.Found() }
+func (c *Connector) Shared() bool { return c.Pooler || c.Detector.Finding().Shared }
 
-// adaptToPooler reports whether a new connection shares its sessions, and then makes lib/pq safe. It
-// closes the connection if it returns an error.
-func (c *Connector) adaptToPooler(ctx context.Context, conn driver.Conn) (bool, error) {
-	known := c.Shared() || (c.Probes && c.Detector.Tested())
+// adaptToPooler reports whether a new connection shares its sessions, and makes lib/pq safe behind any
+// pooler. It closes the connection if it returns an error.
+func (c *Connector) adaptToPooler(ctx context.Context, conn driver.Conn, dialedAt time.Time) (bool, error) {
+	known := c.Pooler || c.Detector.Proved() || (c.Probes && c.Detector.Tested())
 	if c.Dialect == dialect.Postgres && !known {
-		if err := c.detect(ctx, conn); err != nil {
+		if err := c.detect(ctx, conn, dialedAt); err != nil {
 			return false, err
 		}
 	}
 
-	shared := c.Shared()
-	if wrapped, ok := conn.(*Conn); ok && shared {
-		wrapped.shared = true
-		if c.forDetector(conn).LibPQ {
-			wrapped.base = &sharedConn{base: wrapped.base, oneExchange: datasource.BinaryParameters(c.DSN)}
-		}
+	finding := c.Detector.Finding()
+	shared := c.Pooler || finding.Shared
+	wrapped, ok := conn.(*Conn)
+	if !ok {
+		return shared, nil
+	}
+
+	wrapped.finding = finding
+	wrapped.shared = shared
+	if (shared || finding.Relayed) && c.forDetector(conn).LibPQ {
+		wrapped.base = &sharedConn{base: wrapped.base, oneExchange: datasource.BinaryParameters(c.DSN), sessionMode: !shared}
 	}
 	return shared, nil
 }
 
 // detect passes a new connection to the Detector. It closes the connection if it returns an error.
-func (c *Connector) detect(ctx context.Context, conn driver.Conn) error {
-	route, err := pooler.RouteOf(ctx, c.forDetector(conn))
+func (c *Connector) detect(ctx context.Context, conn driver.Conn, dialedAt time.Time) error {
+	tested := c.forDetector(conn)
+	tested.DialedAt = dialedAt
+
+	route, err := pooler.RouteOf(ctx, tested)
 	switch {
 	case err == nil:
 	case ctx.Err() == nil && !Lost(err) && dialect.State(err) == "":
@@ -50,7 +60,7 @@ func (c *Connector) detect(ctx context.Context, conn driver.Conn) error {
 	c.blocked.Go(func() {
 		comparing, cancel := cpulag.WithTimeout(context.WithoutCancel(untracked(ctx)), DialTimeout)
 		defer cancel()
-		_, err := c.Detector.Shares(comparing, route, c.forDetector(conn), c.dialForDetector)
+		err := c.Detector.Add(comparing, route, tested, c.dialForDetector)
 
 		select {
 		case done <- err:
@@ -87,7 +97,7 @@ func (c *Connector) forDetector(conn driver.Conn) pooler.Conn {
 	pid := pooler.LoginPID(base)
 	return pooler.Conn{
 		Value: func(ctx context.Context, query string) (string, error) { return queryValue(ctx, conn, query) },
-		LibPQ: c.Blocks && pid == 0, // Options.Blocks can be a guess from the driver's name.
+		LibPQ: connbudget.IsLibPQConn(base) || (c.Blocks && pid == 0), // Blocks can be a guess from the driver's name.
 		PID:   pid,
 	}
 }

@@ -43,7 +43,8 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 		defer c.wrote(ctx) // and again when the rows are closed, since it may commit after the last one
 	}
 
-	if c.pool.Blocks && (sending.Done() != nil || c.pool.AtMostOnce) {
+	routedAtMostOnce := c.pool.AtMostOnce && !c.pool.Plain
+	if c.pool.Blocks && (sending.Done() != nil || routedAtMostOnce) {
 		rows, err = c.readAhead(sending, st, query, args, commits, w)
 	} else {
 		rows, err = c.send(sending, st, query, args)
@@ -57,6 +58,11 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 	if err = c.auditResult(sending, err); err != nil {
 		c.discardIfEnded(sending)
 		tracked.End()
+
+		// A router repeats a read by itself. Without one, database/sql may.
+		if err == errLost && c.pool.Plain && c.onlyReads(query) {
+			err = driver.ErrBadConn
+		}
 		return nil, err
 	}
 
@@ -78,7 +84,7 @@ func (c *Conn) send(ctx context.Context, st driver.Stmt, query string, args []dr
 	return q.QueryContext(ctx, query, args)
 }
 
-// guardedRows wraps the rows of a driver that honors contexts.
+// guardedRows wraps the rows of a driver that honors contexts, or of a query whose context never ends.
 type guardedRows struct {
 	columnTypes
 	conn    *Conn
@@ -140,6 +146,9 @@ func (r *guardedRows) failed(err error) error {
 	c := r.conn
 	c.streaming = false
 
+	if c.pool.Plain {
+		err = c.errorAfterSend(r.ctx, err)
+	}
 	if err != io.EOF && c.pool.Dialect == dialect.MySQL {
 		if _, coded := dialect.MySQL.Code(err); coded && c.pool.Disconnected(err) {
 			_ = r.drain() // attribute needs the connection
@@ -177,6 +186,9 @@ func (r *guardedRows) Close() error {
 	if !r.drains {
 		ended := r.ctx.Err() != nil // and then the caller knows that
 		err := r.base.Close()
+		if r.conn.pool.Plain {
+			err = r.conn.errorAfterSend(r.ctx, err)
+		}
 		if err == nil && r.commits && !ended {
 			err = r.conn.confirm(r.ctx)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/nines-go/nines/internal/sqlconn/statement"
 )
 
-// sharedConn is a connection of lib/pq to a transaction pooler.
+// sharedConn is a connection of lib/pq to a pooler, which is or may later be in transaction mode.
 //
 // lib/pq sends a statement and its arguments in two exchanges. Outside a transaction, the pooler can
 // switch sessions in between, and the arguments then go to another client's statement. Its prepared
@@ -23,6 +23,7 @@ import (
 type sharedConn struct {
 	base        driver.Conn
 	oneExchange bool // the data source has binary_parameters
+	sessionMode bool // the pooler was found to be in session mode
 
 	tx     txState
 	facts  lastFacts
@@ -51,6 +52,11 @@ func (c *sharedConn) hold(ctx context.Context, query string, args []driver.Named
 		}
 	}
 	if len(args) == 0 || c.oneExchange {
+		return false, nil
+	}
+
+	// A procedure may commit, which it could not in our transaction.
+	if c.sessionMode && !c.facts.of(dialect.Postgres, query).Has(statement.Atomic) {
 		return false, nil
 	}
 

@@ -21,10 +21,14 @@ type WriteObserver interface {
 // is called before the statement is sent.
 func (c *Conn) commits(ctx context.Context, query string, exec bool) bool {
 	observed := c.pool.Writes != nil && c.timeoutsApply
-	mayWrite := c.pool.Plain || (observed && (exec || c.pool.Writes.MayWrite(ctx, query)))
-	if !mayWrite {
+	switch {
+	case !observed && !c.pool.Plain:
+		return false
+	case exec:
+	case c.pool.Plain && c.onlyReads(query), observed && !c.pool.Writes.MayWrite(ctx, query):
 		return false
 	}
+
 	if c.tx == nil {
 		return true
 	}

@@ -94,6 +94,18 @@ func TestWriteRunsOnceIfItsResponseIsLost(t *testing.T) {
 	}
 }
 
+func TestReadIsRepeatedIfItsResponseIsLost(t *testing.T) {
+	t.Parallel()
+	proxy := newCutter(t, lab.Postgres(t, 0))
+	db := connect(t, proxy.dsn).DB().DB
+
+	for _, ctx := range []context.Context{context.Background(), timing.Context(t)} {
+		proxy.tag.Store(new("marker"))
+		require.NoError(t, db.QueryRowContext(ctx, "SELECT 'marker'").Scan(new(string)))
+		require.Nil(t, proxy.tag.Load())
+	}
+}
+
 type note struct{}
 
 func (note) Kind() string { return "note" }

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"context"
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
@@ -232,13 +233,79 @@ func TestBarePoolIsRefusedBehindAPooler(t *testing.T) {
 func TestSingleConnectionIsRefusedOnlyBehindAPooler(t *testing.T) {
 	t.Parallel()
 	server := lab.Postgres(t, 0)
-	for dsn, want := range map[string]error{
-		server.DSN(0): nil,
-		lab.PgBouncerWithOptions(t, server, "pool_mode=session "+hidingOptions).DSN(0): nil,
-		lab.PgBouncer(t, server).DSN(0): dbsettings.ErrUnsafe,
-	} {
+	test := func(dsn string) error {
 		db := bare(t, dsn)
 		db.SetMaxOpenConns(1)
-		require.ErrorIs(t, dbsettings.RequireOwnStatements(timing.Context(t), db, "postgres"), want)
+		return dbsettings.RequireOwnStatements(timing.Context(t), db, "postgres")
+	}
+
+	require.NoError(t, test(server.DSN(0)))
+	require.NoError(t, test(lab.PgBouncerWithOptions(t, server, "pool_mode=session "+hidingOptions).DSN(0)))
+	require.ErrorContains(t, test(lab.PgBouncer(t, server).DSN(0)), "no second connection")
+}
+
+func TestPoolThatCouldNotBeTestedIsTestedAgain(t *testing.T) {
+	t.Parallel()
+	db := bare(t, lab.PgBouncerWithOptions(t, lab.Postgres(t, 0), hidingOptions).DSN(0))
+
+	db.SetMaxOpenConns(1)
+	require.NoError(t, dbsettings.RequireOwnStatements(timing.Context(t), db, "postgres"))
+	db.SetMaxOpenConns(2)
+	require.ErrorIs(t, dbsettings.RequireOwnStatements(timing.Context(t), db, "postgres"), dbsettings.ErrUnsafe)
+}
+
+func TestPoolerMayChangeItsMode(t *testing.T) {
+	t.Parallel()
+	server := lab.Postgres(t, 0)
+	admin := bare(t, server.DSN(0))
+
+	const n = 100
+	for _, options := range []string{"", hidingOptions} {
+		for name, open := range safePools {
+			exec(t, admin, fmt.Sprint("DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT generate_series(1, ", 2*n, ") id"))
+			pooler := lab.PgBouncerWithOptions(t, server, "pool_mode=session "+options)
+			db := open(t, pooler.DSN(0))
+			read := func(i int) error { return db.QueryRow("SELECT id FROM t WHERE id=$1", i).Scan(new(int)) }
+			race(t, n, read, read)
+
+			pooler.Reload(t, "pool_mode=session", "pool_mode=transaction")
+			race(t, n, read, func(i int) error { _, err := db.Exec("DELETE FROM t WHERE id=$1", n+i); return err })
+			require.Equal(t, n, value[int](t, admin, "SELECT count(*) FROM t WHERE id<=$1", n), name)
+		}
+	}
+}
+
+// A tracedConn hides the type of its connection, as a wrapper for tracing does.
+type tracedConn struct {
+	driver.Conn
+	driver.ExecerContext
+	driver.QueryerContext
+}
+
+type tracedConnector struct{ driver.Connector }
+
+func (c tracedConnector) Driver() driver.Driver { return struct{ driver.Driver }{c.Connector.Driver()} }
+
+func (c tracedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return tracedConn{conn, conn.(driver.ExecerContext), conn.(driver.QueryerContext)}, nil
+}
+
+func TestWrappedLibPQRunsItsOwnStatements(t *testing.T) {
+	t.Parallel()
+	dsn := lab.PgBouncer(t, lab.Postgres(t, 0)).DSN(0)
+	for _, driverName := range []string{"postgres", "pgx"} {
+		db := route(t, dbrouter.Config{DriverName: driverName, DataSource: dsn, Connector: func(dsn string) (driver.Connector, error) {
+			c, err := pq.NewConnector(dsn)
+			return tracedConnector{c}, err
+		}}).DB()
+
+		// The division fails if it runs as the other statement.
+		race(t, 200,
+			func(i int) error { return db.QueryRow("SELECT 1/($1=0)::int", 0).Scan(new(int)) },
+			func(i int) error { return db.QueryRow("SELECT 1/$1::int", i).Scan(new(int)) })
 	}
 }

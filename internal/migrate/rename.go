@@ -21,12 +21,12 @@ func (m *migrator) checkRenamed(f *file) error {
 		return nil
 	}
 	return fmt.Errorf("its statements were applied as %s, which is gone: give it that name again, or call "+
-		"Baseline to record it as applied; if it must run, add a comment such as /* again */ to its "+
-		"first statement", name)
+		"Baseline to record it as applied; if it must run, add a comment such as /* again */ to each "+
+		"statement that it repeats", name)
 }
 
-// formerName returns the name of a file that only the ledger has, and under which f would count as
-// applied in whole or in part. It returns "" if there is none, or if f has rows of its own.
+// formerName returns the name of a file that only the ledger has, and under which a statement of f
+// would count as applied. It returns "" if there is none, or if f has rows of its own.
 func (m *migrator) formerName(f *file) string {
 	if len(f.recorded) > 0 {
 		return ""
@@ -34,12 +34,11 @@ func (m *migrator) formerName(f *file) string {
 
 	renamed := *f
 	hasRun := func(s *statement) bool {
-		return renamed.done(s) && !s.Control && !preamble.MatchString(s.Outline)
+		return renamed.done(s) && !renamed.edited(s) && !s.Control && !preamble.MatchString(s.Outline)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.gone)) {
 		renamed.recorded = m.gone[name].recorded
-		sameText := !slices.ContainsFunc(f.statements, renamed.edited)
-		if sameText && slices.ContainsFunc(f.statements, hasRun) && !m.wasRollback(m.gone[name]) {
+		if slices.ContainsFunc(f.statements, hasRun) && !m.wasRollback(m.gone[name]) {
 			return name
 		}
 	}

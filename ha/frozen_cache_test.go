@@ -1,0 +1,50 @@
+package ha_test
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// The load begins beside a free connection, so only the callers that share it can end the freeze. The
+// load itself is never canceled.
+func TestCallersOfASharedLoadFailOnAFrozenPool(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	app, ctx := connect(t, driver, dsn, nil), timing.Context(t)
+	app.DB().SetMaxOpenConns(4)
+
+	loading, full := make(chan struct{}), make(chan struct{})
+	ones := must(ha.Cache(app, cache.Config[int]{Name: "ones", Load: func(ctx context.Context, key string) (n int, err error) {
+		if key == "shared" {
+			close(loading)
+			<-full
+		}
+		err = app.DB().QueryRowContext(ctx, "SELECT 1").Scan(&n)
+		return n, err
+	}}))
+	run(t, app, http.NotFoundHandler(), nines.Config{})
+	timing.Eventually(t, func() bool { return must(ones.Get(ctx, "other")) == 1 && ones.Stats().Hits > 0 })
+
+	var first sync.WaitGroup
+	first.Go(func() { assert.NoError(t, errorOf(ones.Get(ctx, "shared"))) })
+	<-loading
+	release := takeAll(t, app)
+	close(full)
+
+	_, err := ones.Get(ctx, "shared")
+	require.True(t, connbudget.IsFrozen(err), "Get returns %v", err)
+	release()
+	first.Wait()
+}

@@ -1,0 +1,33 @@
+package connbudget
+
+import (
+	"context"
+
+	"github.com/nines-go/nines/internal/nilcheck"
+)
+
+// AwaitMovement is for callers of the program's own code, whose waits for db nothing reports. If db is
+// full, it waits until it gets a connection, and returns that at once. Its only error is a
+// *FrozenError. db may be nil.
+func AwaitMovement(ctx context.Context, db DB) error {
+	if nilcheck.IsNil(db) || Size(db) == 0 || HasRoom(db) {
+		return nil
+	}
+
+	err := Call(ctx, db, func(ctx context.Context) error {
+		conn, err := Take(ctx, db)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+
+		if routerOfConn(conn) == nil {
+			return nil
+		}
+		return conn.PingContext(ctx) // A router's handle takes its connection only now.
+	})
+	if IsFrozen(err) {
+		return err
+	}
+	return nil
+}

@@ -50,7 +50,8 @@ type Conn struct {
 	authStart time.Duration   // when authentication began
 	gateway   *gatewayState   // nil unless kind is translated
 
-	refreshed atomic.Pointer[Identity] // the identity from the latest refresh, or nil
+	refreshed atomic.Pointer[Identity]  // the identity from the latest refresh or check, or nil
+	handshake atomic.Pointer[handshake] // nil unless the repeated checks can use it
 
 	refreshes atomic.Int32 // refresh frames that are waiting or being handled
 
@@ -65,9 +66,9 @@ type Conn struct {
 
 	mu           sync.Mutex
 	serverTopics map[string]struct{} // subscribed by the server, so Authorize is skipped
-	expiry       *time.Timer
-	hooks        *hookQueue // nil while no hook is pending
-	calls        *callQueue // nil while no call is pending
+	expiry       *time.Timer         // for the expiry, or else the next check
+	hooks        *hookQueue          // nil while no hook is pending
+	calls        *callQueue          // nil while no call is pending
 
 	frameRate, byteRate tokenBucket // guarded by mu
 }
@@ -87,7 +88,7 @@ const (
 // frame. It is used by PublishOptions.ExceptConns, Hub.SendConn and Hub.CloseConn.
 func (c *Conn) ID() string { return c.id }
 
-// Identity returns the result of authentication, or of the latest refresh.
+// Identity returns the result of the latest authentication or refresh.
 func (c *Conn) Identity() Identity {
 	if id := c.refreshed.Load(); id != nil {
 		return *id

@@ -70,6 +70,7 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 			case h.revoker.revoked.matches(id, since):
 				c.sock.Close(closeRevoked, "revoked")
 			default:
+				c.handshake.Store(nil) // It has the old credentials.
 				c.refreshed.Store(&id)
 				c.forbidLocked(denied...)
 			}

@@ -43,6 +43,7 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 			return
 		}
 
+		ch.keepToken([]byte(token))
 		g.ext, ok = g.Session.(gateway.Extension[Identity])
 		if ok {
 			ctx = g.ext.Context(ctx)

@@ -1,0 +1,173 @@
+package wsfanout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// A connection whose credentials have no expiry repeats its checks, so that its access ends with
+// its session. Delivery and calls continue meanwhile, and a client that passes notices nothing.
+
+const (
+	// The time between two checks is random, so that clients that connected together drift apart.
+	// The longest leaves a minute for the checks within the promised 15 minutes.
+	minRecheck    = 10 * time.Minute
+	recheckSpread = 4 * time.Minute
+
+	// maxUnverified is how long checks may fail before the client must reconnect. An outage is
+	// usually shorter, and an application may report an ended session with an error of its own.
+	maxUnverified = time.Hour
+)
+
+func recheckDelay() time.Duration { return minRecheck + rand.N(recheckSpread) }
+
+// recheckLaterLocked schedules the next check. The connection has last passed one at the time
+// passed. It requires c.mu.
+func (c *Conn) recheckLaterLocked(delay, passed time.Duration) {
+	h := c.hub
+	nothingToCheck := c.kind == inProcess && h.cfg.Reauthorize == nil
+	if nothingToCheck || c.sock.Closing() {
+		return
+	}
+
+	var timer *time.Timer
+	timer = time.AfterFunc(delay, func() {
+		h.proto.tasks.spawn(func(ctx context.Context) {
+			delay, passed := c.recheck(ctx, passed)
+
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if c.expiry == timer { // Otherwise a refresh has set another.
+				c.recheckLaterLocked(delay, passed)
+			}
+		})
+	})
+	c.expiry = timer
+}
+
+// recheck repeats the checks and acts on the result. It returns the arguments for the next one.
+func (c *Conn) recheck(ctx context.Context, passed time.Duration) (delay, nowPassed time.Duration) {
+	h := c.hub
+	ctx, unbind := c.sock.Bind(ctx)
+	defer unbind()
+
+	err := callRecovering(h.log, "the repeated checks of a connection", func() error {
+		if err := c.recheckIdentity(ctx); err != nil {
+			return err
+		}
+		return c.recheckTopics()
+	})
+
+	switch {
+	case err == nil:
+		return recheckDelay(), h.now()
+	case errors.Is(err, ErrForbidden):
+		c.sock.Close(closeRevoked, "no longer authorized")
+	case errors.Is(err, errNeedsClient), errors.Is(err, errPanic), h.now()-passed > maxUnverified:
+		// The client may have newer credentials, so it first gets the replies that it waits for.
+		ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
+		defer cancel()
+		c.waitForCalls(ctx, func(*callQueue) bool { return false })
+		c.sock.Close(closeExpired, refusedExpired.cause)
+	}
+	return recheckDelay() / 4, passed
+}
+
+// recheckIdentity calls Reauthorize, or else authenticates the handshake again and takes over the
+// resulting identity, whose Data may grant less than before.
+func (c *Conn) recheckIdentity(ctx context.Context) (err error) {
+	h := c.hub
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
+	defer cancel()
+	defer func() {
+		if err != nil && !errors.Is(err, errNeedsClient) {
+			c.logFailure("connection not authenticated again; it stays open for now", err)
+		}
+	}()
+
+	if h.cfg.Reauthorize != nil {
+		if err := h.auth.enter(ctx); err != nil {
+			return err
+		}
+		defer h.auth.leave()
+		return h.cfg.Reauthorize(ctx, c.Identity())
+	}
+
+	refreshed := c.refreshed.Load()
+	old := c.Identity()
+	hs := c.handshake.Load()
+	if hs == nil {
+		return errNeedsClient
+	}
+
+	id, err := hs.replay(ctx, func(r *http.Request) (id Identity, err error) {
+		// Middleware that recovers from a panic would make it look like an outage.
+		err = callRecovering(h.log, "Authenticate", func() error {
+			id, err = c.authenticateAgain(r, hs.token)
+			return err
+		})
+		return id, err
+	})
+	switch {
+	case errors.Is(err, ErrForbidden), errors.Is(err, http.ErrNoCookie):
+		return errNeedsClient
+	case err != nil:
+		return err
+	case id.User != old.User || id.Session != old.Session || !id.Expires.IsZero():
+		return errNeedsClient
+	}
+
+	h.delivery.WithLock(func() { c.refreshed.CompareAndSwap(refreshed, &id) })
+	return nil
+}
+
+// authenticateAgain passes a repeated handshake to the callback that has checked the first.
+func (c *Conn) authenticateAgain(r *http.Request, token []byte) (Identity, error) {
+	h := c.hub
+	ctx := r.Context()
+	if err := h.auth.enter(ctx); err != nil {
+		return Identity{}, err
+	}
+	defer h.auth.leave()
+
+	switch {
+	case c.gateway != nil:
+		if c.gateway.ext != nil {
+			ctx = c.gateway.ext.Context(ctx)
+		}
+		return h.cfg.authenticateToken(ctx, r, string(token))
+	case h.cfg.Authenticate == nil:
+		return h.cfg.AuthenticateFrame(ctx, slices.Clone(token))
+	case r.URL.Query().Get("auth") == "bearer":
+		r, _ = withBearer(r)
+	}
+	return h.cfg.Authenticate(r)
+}
+
+// recheckTopics ends the subscriptions that Authorize refuses. It stops at the first other error.
+func (c *Conn) recheckTopics() error {
+	h := c.hub
+	ctx, unbind := c.sock.Bind(cmp.Or(c.values, context.Background()))
+	defer unbind()
+
+	var topics []string
+	h.delivery.WithLock(func() { topics = slices.Collect(maps.Keys(c.out.Subs)) })
+	for _, t := range topics {
+		limited, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
+		err := c.authorize(limited, c.Identity(), t)
+		cancel()
+
+		if errors.Is(err, ErrForbidden) {
+			h.delivery.WithLock(func() { c.forbidLocked(t) })
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -67,6 +67,7 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 			ID:        id,
 			Copies:    b.Copies(),
 			NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
+			Taken:     &pr.delivery.Count.Bytes,
 			Shards:    shardCount,
 			ShardOf:   pr.ShardIndex,
 			Withheld:  mayBeWithheld,

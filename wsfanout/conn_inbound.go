@@ -205,6 +205,7 @@ type wantedTopic struct {
 	at     cursor.Cursor
 	recent *delivery.RecentStart // nil unless the client gets the topic's last messages
 	err    error                 // from Authorize or the search for recent
+	noRoom bool                  // it was denied because of MaxMemory
 }
 
 // onSubscribe handles a subscribe frame. It authorizes all topics without a lock, and then attaches
@@ -245,6 +246,13 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 			}
 		})
 	}
+
+	if slices.ContainsFunc(all, func(w wantedTopic) bool { return w.noRoom }) {
+		const msg = "subscriptions denied for lack of memory; add nodes or raise Config.MaxMemory"
+		if n, ok := c.hub.refusals.allow(msg, c.hub.now()); ok {
+			c.hub.log.Warn(msg, "suppressed", n)
+		}
+	}
 }
 
 // attachOrDenyLocked subscribes the connection to an authorized topic, or sends a denied frame.
@@ -263,6 +271,12 @@ func (c *Conn) attachOrDenyLocked(w *wantedTopic, ref uint64) {
 	// A removal during Authorize overrides its result; see pendingAuth.
 	if c.pendingAuth.removed[w.topic] && !subscribed {
 		c.deny(w.topic, ref, frame.Unsubscribed, "unsubscribed by the server")
+		return
+	}
+
+	if !c.hub.delivery.HasRoomLocked(&c.out, w.topic) {
+		w.noRoom = true
+		c.deny(w.topic, ref, frame.Failed, "the node has too many subscriptions")
 		return
 	}
 

@@ -35,6 +35,8 @@ type Stats struct {
 	IDBytes    int    // of that, publish IDs
 	EvictedIDs uint64 // publish IDs that were forgotten before five minutes to stay within MaxMemory
 
+	SubscriptionBytes int // estimated memory of subscriptions, which shares MaxMemory with RingBytes
+
 	Asked   uint64 // subscription requests that this node sent to leaders
 	Terms   uint64 // times that this node became the leader of a partition or changed its replica
 	Epochs  uint64 // of those, with a new epoch
@@ -66,6 +68,7 @@ func (h *Hub) Stats() Stats {
 
 	h.delivery.WithLock(func() {
 		s.Topics = len(h.delivery.Topics)
+		s.SubscriptionBytes = int(d.Bytes.Load())
 		s.Users = len(h.delivery.conns.byUser)
 	})
 

@@ -36,12 +36,12 @@ type SubscribeOptions struct {
 	// Identity is the user whom the subscription serves. It is passed to FillGap. If it has a User,
 	// the subscription ends with that user's access; see [Subscription].
 	Identity Identity
-	// AsConn says that the subscription serves a client of Identity.User, which can reconnect to
+	// AsConn says that the subscription serves a client, which can reconnect to
 	// another node. It then counts for MaxConns, MaxPerUser and Stats.Conns, and it is ended and
-	// refused while the hub drains or its node is not serving. Without a User, it has no effect.
+	// refused while the hub drains or its node is not serving. MaxPerUser exempts visitors.
 	//
-	// A Device implies AsConn. So does a hub without Authenticate and AuthenticateFrame, but that
-	// refuses such subscriptions for their number only if MaxConns or MaxPerUser is set.
+	// A Device implies AsConn. So does a User in a hub without Authenticate and AuthenticateFrame,
+	// but that refuses such subscriptions for their number only if MaxConns or MaxPerUser is set.
 	AsConn bool
 	// Device names a client of that user that cannot keep a cursor itself, for example by its token.
 	// The hub then keeps the cursor in Config.Cursors, and a subscription without a Cursor resumes
@@ -82,7 +82,7 @@ type Subscription struct {
 	// interrupt belongs to the HTTP request that subscribed, and is nil without one.
 	interrupt context.Context
 	device    *deviceCursor // nil without SubscribeOptions.Device
-	released  chan struct{} // closed when its user's connection is unregistered; nil without a user
+	released  chan struct{} // closed when its connection is unregistered; nil unless it was admitted
 
 	reading sync.Mutex // held during Next
 	frames  []*sock.Frame
@@ -149,7 +149,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	if o.Device != "" {
 		s.device = newDeviceCursor(c, o.Device, topic)
 	}
-	if err := s.start(ctx, from); err != nil {
+	if err := s.start(ctx, from, asConn); err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -157,8 +157,8 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 }
 
 // start admits the subscription, and waits until it is in place and its device's cursor is stored.
-func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error) {
-	if s.conn.identity.User != "" {
+func (s *Subscription) start(ctx context.Context, from cursor.Cursor, asConn bool) (err error) {
+	if asConn || s.conn.identity.User != "" {
 		if err := s.admit(); err != nil {
 			return err
 		}
@@ -195,8 +195,8 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 	return nil
 }
 
-// admit registers the subscription for its user. That is undone as soon as the socket closes, so the
-// hub's shutdown does not depend on the application calling Close.
+// admit registers the subscription as a connection. That is undone as soon as the socket closes, so
+// the hub's shutdown does not depend on the application calling Close.
 func (s *Subscription) admit() (err error) {
 	c := s.conn
 	leave := func() {}

@@ -3,6 +3,7 @@ package home
 import (
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 	"unsafe"
 )
@@ -34,6 +35,14 @@ func (u *usage) add(v usage, sign int) {
 
 // reservedQuarters is the share of the budget, in quarters, below which a class is not evicted.
 var reservedQuarters = [numClasses]int{forRecords: 1, forTopics: 1, forIDs: 2}
+
+// Budget returns the bytes of total that taken leaves, but at least a quarter. taken may be nil.
+func Budget(total int, taken *atomic.Int64) int {
+	if taken == nil {
+		return total
+	}
+	return int(max(int64(total)-taken.Load(), int64(total/4)))
+}
 
 // topicSize returns the memory of a topic without records.
 func topicSize(name string) int { return int(unsafe.Sizeof(topicLog{})) + (len(name)+15)&^15 }
@@ -216,7 +225,7 @@ func (n *Node) Evict(now time.Duration) {
 // ticks.
 const maxVisits = 16 << 10
 
-// evict frees memory until the node uses at most 15/16 of Config.NodeBytes, as far as the classes
+// evict frees memory until the node uses at most 15/16 of its Budget, as far as the classes
 // allow. Within the budget it stops after maxVisits topics, and the next call continues.
 func (n *Node) evict() {
 	for i := range n.shards {
@@ -224,14 +233,15 @@ func (n *Node) evict() {
 	}
 
 	u := n.usage()
-	target := n.cfg.NodeBytes - n.cfg.NodeBytes/16
+	budget := Budget(n.cfg.NodeBytes, n.cfg.Taken)
+	target := budget - budget/16
 	n.nearBudget = u.total() > target
 	if !n.nearBudget {
 		return
 	}
 
 	visits := 0
-	more := func() bool { return u.total() > n.cfg.NodeBytes || (u.total() > target && visits < maxVisits) }
+	more := func() bool { return u.total() > budget || (u.total() > target && visits < maxVisits) }
 
 	// change runs fn, and accounts for the topics that it visits and the memory that it frees.
 	change := func(p *partition, fn func()) {
@@ -254,7 +264,7 @@ func (n *Node) evict() {
 	// Then each class loses its oldest state, down to its reserved share.
 	for c := range numClasses {
 		s := &n.sweeps[c]
-		for s.pausedUntil <= n.now && more() && u[c] > n.cfg.NodeBytes/4*reservedQuarters[c] {
+		for s.pausedUntil <= n.now && more() && u[c] > budget/4*reservedQuarters[c] {
 			if s.next == 0 {
 				s.oldest = never
 			}

@@ -126,7 +126,7 @@ func (t *topic) maxBackfill() int { return max(t.freeBytes()/2, t.shard.cfg.Ring
 
 // freeBytes returns the memory that other topics leave.
 func (t *topic) freeBytes() int {
-	return max(0, t.shard.cfg.NodeBytes-(int(t.shard.node.bytes.Load())-t.bytes))
+	return max(0, t.shard.cfg.budget()-(int(t.shard.node.bytes.Load())-t.bytes))
 }
 
 // prepend extends the ring backward with the entries that lead up to it without a hole.

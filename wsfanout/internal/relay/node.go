@@ -18,6 +18,7 @@ type Config struct {
 	RingBytes int           // limits the records cached for one topic; default 1 MiB
 	RingAge   time.Duration // how long a record is cached; default 5 minutes
 	NodeBytes int           // above this total, a topic that grows is halved; default 256 MiB
+	Taken     *atomic.Int64 // the part of NodeBytes that the caller uses; may be nil
 	Linger    time.Duration // how long a feed stays open without clients; default 10 s
 	Retry     time.Duration // the backoff after a failed request; default 200 ms
 	Uncertain time.Duration // the timeout of a publish; default 30 s
@@ -34,6 +35,8 @@ type Config struct {
 	// means that every record may be.
 	Withheld func(data []byte) bool
 }
+
+func (c *Config) budget() int { return home.Budget(c.NodeBytes, c.Taken) }
 
 func (c *Config) setDefaults() {
 	if c.ShardOf == nil {

@@ -214,7 +214,7 @@ func (t *topic) append(recs []*home.Record) {
 // trimSize drops the oldest records of a ring that is over its limit or the node's.
 func (t *topic) trimSize() {
 	limit := t.shard.cfg.RingBytes + t.older.extraBytes
-	if t.shard.node.bytes.Load() > int64(t.shard.cfg.NodeBytes) {
+	if t.shard.node.bytes.Load() > int64(t.shard.cfg.budget()) {
 		limit = min(limit, t.bytes/2)
 	}
 	t.trim(func() bool { return t.writerOnly || t.bytes > limit })

@@ -252,11 +252,13 @@ func appendBatch(ctx context.Context, b Broker, req *relay.Request) relay.Result
 	data := req.Batch.Data
 
 	if s, ok := b.(Sequencer); ok {
-		all, err := s.AppendNext(hint.WithLimits(ctx, req.Batch.Limits), req.Topic, ids, data, req.Batch.IDTTL)
+		repeats := hint.Repeats{}
+		ctx = hint.WithRepeats(hint.WithLimits(ctx, req.Batch.Limits), repeats)
+		all, err := s.AppendNext(ctx, req.Topic, ids, data, req.Batch.IDTTL)
 		if err == nil && len(all) != len(ids) {
 			err = fmt.Errorf("AppendNext returned %d positions for %d entries", len(all), len(ids))
 		}
-		r := relay.Result{Positions: make([]home.Position, len(all)), Err: err}
+		r := relay.Result{Positions: make([]home.Position, len(all)), Repeats: repeats, Err: err}
 		for i, at := range all {
 			r.Positions[i] = home.Position{Epoch: home.Term{Node: at.Epoch}, Offset: at.Offset}
 		}

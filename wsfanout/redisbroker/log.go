@@ -56,6 +56,9 @@ var (
 // epochLen is the length of an epoch, and of the origin before it in a position; see log.lua.
 const epochLen = 20
 
+// knownMark follows the position of an ID that the log already had; see push in log.lua.
+const knownMark = "="
+
 // hubTopics begins the topics that hubs use among themselves. A hub that cannot read its
 // revocations there holds all delivery.
 const hubTopics = "\x7fwsfanout."
@@ -105,12 +108,19 @@ func (b *Broker) AppendNext(
 	if err != nil {
 		return nil, fmt.Errorf("redisbroker: append to %q: %w", topic, err)
 	}
+
+	for i, p := range strings.Split(text, " ") {
+		if strings.HasSuffix(p, knownMark) {
+			hint.MarkRepeat(ctx, i)
+		}
+	}
 	return positions, nil
 }
 
 // parsePositions parses the reply of opSequence. It leaves out what it cannot parse.
 func parsePositions(text string, copies int) (all []wsfanout.Position) {
 	for p := range strings.SplitSeq(text, " ") {
+		p = strings.TrimSuffix(p, knownMark)
 		if offset, err := strconv.ParseUint(p[min(len(p), 2*epochLen):], 10, 64); err == nil {
 			all = append(all, wsfanout.Position{Epoch: p[epochLen : 2*epochLen], Offset: offset, Copies: copies})
 		}

@@ -152,7 +152,8 @@ local function open(newEpoch)
   call('PEXPIRE', key, format('%d', ARGV[2] + 60000))
 end
 
--- push appends an entry unless its ID is known, and returns its position.
+-- push appends an entry unless its ID is known, and returns its position, which is followed by
+-- '=' for a known ID.
 local function push(idKey, idTTL, data)
   local count = call('RPUSH', key, data) - 1
   local number = format('%d', base + count)
@@ -160,7 +161,7 @@ local function push(idKey, idTTL, data)
   local known = call('SET', idKey, position, 'NX', 'GET', 'PX', idTTL)
   if known and sub(known, 1, 20) == sub(name, 1, 20) then
     call('RPOP', key)
-    return known
+    return known .. '='
   elseif known then
     call('SET', idKey, position, 'PX', idTTL)
   end
@@ -178,7 +179,7 @@ end
 local operations = {}
 
 -- Keys: the log and n IDs. Arguments: n, the TTL of the IDs, maxAge, maxBytes, and n entries.
--- Reply: the positions, separated by spaces.
+-- Reply: the results of push, separated by spaces.
 function operations.sequence()
   local n, epoch = ARGV[a] + 0, sub(name, 21)
   maxAge, maxBytes = ARGV[a + 2] + 0, ARGV[a + 3] + 0
@@ -206,7 +207,7 @@ function operations.append()
   if epoch ~= sub(name, 21) or tonumber(after) ~= last then
     return {}
   end
-  local number = tonumber(sub(push(idKey, idTTL, data), 41))
+  local number = tonumber(string.match(push(idKey, idTTL, data), '%d+', 41))
   if number > last then
     return {number}
   end

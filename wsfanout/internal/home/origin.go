@@ -207,8 +207,12 @@ func (p *partition) finishPublish(m *wire.PubAck) {
 		return
 	}
 
+	// A publish that was sent again has probably repeated itself, and no other.
+	repeat := m.Repeat && !pending.maybeAppended
 	for _, w := range pending.waiters {
-		p.shard.out.Acks = append(p.shard.out.Acks, Ack{Handle: w.handle, Topic: pending.Topic, ID: pending.ID, At: m.At, Copies: m.Copies})
+		ack := Ack{Handle: w.handle, Topic: pending.Topic, ID: pending.ID, At: m.At, Copies: m.Copies, Repeat: repeat}
+		p.shard.out.Acks = append(p.shard.out.Acks, ack)
+		repeat = true
 	}
 	p.removePublish(i)
 }

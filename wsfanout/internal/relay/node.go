@@ -127,6 +127,7 @@ type Result struct {
 	Err       error
 
 	Positions []home.Position // Append with Config.Sequenced: one for each entry of the batch
+	Repeats   hint.Repeats    // the same: the entries whose IDs the broker knew
 }
 
 // A Node is one hub's state for all topics, which it divides among shards. The hub serializes calls

@@ -259,7 +259,7 @@ func (w *writer) onAppend(t *topic, r *Result) {
 			at = rec.Position
 		}
 		w.single = true
-		w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies})
+		w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies, Repeat: true})
 		w.passTurn(t) // Each duplicate takes a request, so a batch of them would hold up other hubs.
 	default:
 		w.tailNumber = r.Entry.Number

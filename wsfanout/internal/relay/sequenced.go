@@ -94,8 +94,8 @@ func (w *writer) appendSequenced(t *topic) {
 			w.backOff(t)
 			return
 		}
-		for _, at := range r.Positions {
-			w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies})
+		for i, at := range r.Positions {
+			w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies, Repeat: r.Repeats[i]})
 		}
 		w.advance(t)
 	})

@@ -18,6 +18,9 @@ import (
 // arbiter connects a node's control.Machine to its health checks and its users. It obtains the
 // verdicts, publishes them, and performs their actions.
 type arbiter struct {
+	*couriers
+	requestAll func(ctx context.Context, topic string, payload []byte) error // see Node.requestAll
+
 	cfg      *Config
 	log      *slog.Logger
 	roster   *roster
@@ -93,6 +96,11 @@ func (a *arbiter) HandleFallback(topic string, fn Handler) (stop func()) {
 
 // Handles implements serving.Arbiter.
 func (a *arbiter) Handles(topic string) bool { return a.inbox.Handles(topic) }
+
+// RequestAll implements serving.Arbiter.
+func (a *arbiter) RequestAll(ctx context.Context, topic string, payload []byte) error {
+	return a.requestAll(ctx, topic, payload)
+}
 
 // WarnIfNotRun implements serving.Arbiter.
 func (a *arbiter) WarnIfNotRun() func() { return a.roster.run.life.WarnIfNotRun(a.log, "node") }

@@ -277,7 +277,6 @@ func TestAPartIsConfiguredOnce(t *testing.T) {
 
 	inv := must(app.Invalidator(cache.InvalidatorConfig{Name: "a", Flush: func() {}}))
 	require.NoError(t, inv.Invalidate(ctx, "key"), "startup code does not wait for the node")
-	defer app.Close() // reports that invalidation
 	must(app.Invalidator(cache.InvalidatorConfig{Name: "b", Flush: func() {}}))
 	_, err = app.Invalidator(cache.InvalidatorConfig{Name: "a", Flush: func() {}})
 	require.ErrorContains(t, err, `Invalidator "a": the part exists already`)

@@ -14,8 +14,9 @@ import (
 // cache that the program already has, use [App.Invalidator].
 //
 // Node and DB default to those of the App, so the cache is emptied after a failover, at the cost of
-// one query a second. Cache always sets DeferAtStartup, so that startup code can invalidate entries
-// without waiting for Serve. The cache appears in the console and the metrics, and need not be closed.
+// one query a second. Cache always sets DeferAtStartup, so that commands and startup code can
+// invalidate entries without Serve. The cache appears in the console and the metrics, and need not
+// be closed.
 //
 // It returns an error if the App has a cache or an invalidator with that name, and with
 // Options.NoLinks.
@@ -37,7 +38,7 @@ func Cache[T any](app *App, cfg cache.Config[T]) (*cache.Cache[T], error) {
 		}
 
 		part := serving.NewCachePart(c).(serving.CachePart[*cache.Invalidator, cache.Stats])
-		app.created[name] = part.Invalidator() // Close checks it for invalidations that no peer got.
+		app.created[name] = part.Invalidator()
 		app.parts = append(app.parts, part)
 		return nil
 	})

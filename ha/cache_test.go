@@ -153,15 +153,6 @@ func TestCacheKeepsTheCallersNodeAndDB(t *testing.T) {
 	require.ErrorContains(t, err, "DB is a nil *nines.DB")
 }
 
-func TestCloseReportsTheInvalidationsOfACache(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		app := open(t, sqlitePool(t), nil)
-		users := must(ha.Cache(app, echoCache("users")))
-		require.NoError(t, users.Invalidate(t.Context(), "ann"), "startup code does not wait for the node")
-		require.ErrorContains(t, app.Close(), `cache "users" have reached no other node`)
-	})
-}
-
 // A request that has changed a value must not respond while a peer may still return the old one.
 func TestCacheDefersNoInvalidationOnceTheAppRuns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

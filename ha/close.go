@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
@@ -24,7 +24,6 @@ func init() {
 // passed to Open stays open. Close may be called more than once.
 //
 // Close also releases an App that will not be served, as in a command that only migrates or enqueues.
-// Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
 // After a successful [App.Migrate], Close first creates the tables of the parts that were asked for
 // since. An App from Connect or hapgx gives that up if the database does not respond within 10 s.
 func (a *App) Close() error {
@@ -78,13 +77,6 @@ func (a *App) closeParts(migrated bool) error {
 		}
 	}
 	errs = append(errs, a.release())
-
-	for _, part := range a.created {
-		if inv, ok := part.(*cache.Invalidator); ok && inv.Stats().Sent > 0 {
-			errs = append(errs, fmt.Errorf("ha: Close: the invalidations of cache %q have reached no other "+
-				"node: enqueue a job that makes them", inv.Stats().Name))
-		}
-	}
 	return errors.Join(errs...)
 }
 
@@ -120,9 +112,12 @@ func (a *App) release() error {
 	if box, ok := a.created["Outbox"].(*outbox.Outbox); ok {
 		errs = append(errs, box.Shutdown(ctx))
 	}
+	if hub, ok := a.created["Hub"].(*wsfanout.Hub); ok {
+		errs = append(errs, hub.Shutdown(ctx))
+	}
 	if store, ok := a.created["Files"].(*filestore.Store); ok && store != a.borrowed {
 		errs = append(errs, store.Close())
 	}
-	errs = append(errs, a.node.Shutdown(ctx)) // deferred invalidations wait for it
+	errs = append(errs, a.node.Shutdown(ctx)) // That ends its courier and deferred invalidations.
 	return errors.Join(errs...)
 }

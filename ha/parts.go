@@ -180,8 +180,8 @@ func (a *App) Mutex(name string, opts *election.MutexOptions) (*election.Mutex, 
 }
 
 // Invalidator keeps one of the program's caches consistent on all nodes. Call it once for each
-// cache, with its Name and at least Flush. It always sets DeferAtStartup, so that startup code can
-// invalidate entries without waiting for Serve. For a new cache, use [Cache].
+// cache, with its Name and at least Flush. It always sets DeferAtStartup, so that commands and
+// startup code can invalidate entries without Serve. For a new cache, use [Cache].
 func (a *App) Invalidator(cfg cache.InvalidatorConfig) (*cache.Invalidator, error) {
 	cfg.Node = cmp.Or(cfg.Node, a.node)
 	cfg.DeferAtStartup = true

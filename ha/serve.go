@@ -64,6 +64,9 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	}
 	defer a.endUse() // It can fail only to close a connection, which is no failure of the run.
 
+	// The check for another application would take a courier's row for a running node of this one.
+	serving.Of(a.node).DismissCourier()
+
 	// From here on, the App's parts and settings do not change.
 	presence := a.newPresence()
 	if err := a.prepare(ctx, presence); err != nil {

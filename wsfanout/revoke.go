@@ -123,6 +123,9 @@ func (v *revocation) matches(id Identity, at time.Duration) bool {
 //
 // If [Config.Broker] carries revocations, Revoke also waits until the broker has stored this one.
 // After 10 s the error wraps ErrUnreachable, and the hub keeps trying while it runs.
+//
+// Before Run, as in a command, Revoke joins the cluster or the broker for a moment and delivers the
+// revocation itself. If it cannot, the error wraps ErrUnreachable.
 func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 	if h.closed() {
 		return ErrClosed
@@ -130,6 +133,10 @@ func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 
 	v := revocation{ID: rand.Text(), User: user, Session: session}
 	h.revoker.revoke("", []revocation{v})
+	if !h.life.Started() {
+		return h.revokeBeforeRun(ctx, v)
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.command)
 	defer cancel()
 	return h.revoker.record(ctx, v)

@@ -9,10 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
-	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/bubble"
-	"github.com/nines-go/nines/internal/timing"
 )
 
 // inPair runs fn in a bubble with the servers of hosts "a" and "b".
@@ -82,18 +80,6 @@ func TestAgeCountsFromTheBeginningOfTheLoad(t *testing.T) {
 		require.Zero(t, get(t, a, "k"))
 		time.Sleep(time.Second)
 		require.Equal(t, 1, get(t, a, "k"))
-	})
-}
-
-// The member fails after Invalidate has chosen it and before the request, so no further
-// notification comes.
-func TestInvalidateSkipsAMemberThatJustFailed(t *testing.T) {
-	inPair(t, func(t *testing.T, net *clustertest.Network, _ *truth, a, b *server) {
-		net.CutPair("a", "b")
-		time.Sleep(5 * time.Second)
-		at := time.Now()
-		require.ErrorIs(t, a.Ask(timing.Context(t), b.ID()), cache.ErrFailed)
-		require.Zero(t, time.Since(at))
 	})
 }
 

@@ -37,9 +37,11 @@ type InvalidatorConfig struct {
 	// MaxTags is how many pairs of a key and a tag the Invalidator remembers. Beyond it, the entries
 	// of arbitrary tags are evicted. The default is 100,000.
 	MaxTags int
-	// DeferAtStartup lets startup code invalidate entries. Until Run is called or the Node has joined,
-	// the Invalidate methods then return nil without waiting. The other nodes empty their caches
-	// when the Node has joined, and not at all if it never does.
+	// DeferAtStartup lets commands and startup code invalidate entries without waiting for the Node
+	// to run. Before its Run, the Invalidate methods join the cluster for a moment, and fail if they
+	// have not reached the other nodes within 30 s. From then until the Node has joined or the
+	// Invalidator's Run is called, they return nil at once, and the other nodes empty their caches
+	// when it has joined.
 	DeferAtStartup bool
 	// DB is the master of the database that the entries come from. If it is set, the cache is emptied
 	// about a second after a failover, which may have lost commits. That costs one query a second.
@@ -256,15 +258,7 @@ func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 	inv.apply(m)
 	inv.sent.Add(1)
 
-	// Startup code would wait for the Node to join, which it does only after that code has
-	// returned.
-	if inv.cfg.DeferAtStartup && inv.isStarting(ctx) {
-		inv.deferred.Do(func() { go inv.sendDeferred() })
-		return nil
-	}
-
-	defer inv.view.arbiter.WarnIfNotRun()()
-	err := inv.view.broadcast(ctx, m.encode())
+	err := inv.deliver(ctx, m)
 	if err == nil {
 		return nil
 	}
@@ -274,6 +268,25 @@ func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 		return err // callers may assert its type
 	}
 	return fmt.Errorf("cache: invalidate in %q: %w", inv.cfg.Name, err)
+}
+
+// deliver has the other nodes apply m.
+func (inv *Invalidator) deliver(ctx context.Context, m invalidation) (err error) {
+	arbiter := inv.view.arbiter
+	if !inv.cfg.DeferAtStartup || !inv.isStarting(ctx) {
+		defer arbiter.WarnIfNotRun()()
+		return inv.view.broadcast(ctx, m.encode())
+	}
+
+	// Startup code would wait for the Node to join, which it does only after that code has
+	// returned. In a command it never does.
+	if arbiter.NeedsCourier() {
+		if err = arbiter.SendByCourier(ctx, inv.view.topic, m.encode()); err == nil {
+			return nil
+		}
+	}
+	inv.deferred.Do(func() { go inv.sendDeferred() })
+	return err
 }
 
 // isStarting reports whether Run has not been called, and the Node has neither joined nor stopped.

@@ -28,6 +28,7 @@ func TestInvalidateAtStartup(t *testing.T) {
 		running := open("running", true)
 		a.fill("k")
 		require.NoError(t, numbers.Invalidate(ctx, "k"))
+		require.Empty(t, a.keys(), "the call has delivered it")
 		require.NoError(t, running.Invalidate(ctx, "k"))
 		require.NoError(t, ctx.Err())
 
@@ -35,10 +36,8 @@ func TestInvalidateAtStartup(t *testing.T) {
 		require.ErrorIs(t, open("default", false).Invalidate(ctx, "k"), context.DeadlineExceeded)
 		require.ErrorIs(t, running.Invalidate(ctx, "k"), context.DeadlineExceeded)
 
-		require.Equal(t, []string{"k"}, a.keys())
 		go node.Run(t.Context())
 		time.Sleep(5 * time.Second)
-		require.Empty(t, a.keys())
 		require.EqualValues(t, 1, a.Stats().Received)
 		require.NoError(t, node.Shutdown(t.Context()))
 		require.ErrorIs(t, numbers.Invalidate(t.Context(), "k"), cluster.ErrClosed)

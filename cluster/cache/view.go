@@ -2,8 +2,6 @@ package cache
 
 import (
 	"context"
-	"errors"
-	"sync"
 	"sync/atomic"
 
 	"github.com/nines-go/nines/cluster"
@@ -94,107 +92,5 @@ func (v *view) broadcast(ctx context.Context, payload []byte) error {
 		return err
 	}
 
-	// AwaitExclusive waits until the members that have failed can no longer be using their caches.
-	// It also ends if such a member returns meanwhile, although that one may not have handled the
-	// queued message yet. The return changes Absences, so another round sends it a request.
-	var done sync.Map
-	for {
-		absences := v.node.Absences()
-		err := v.requestMembers(ctx, payload, &done)
-		if err == nil {
-			err = v.arbiter.AwaitExclusive(ctx)
-		}
-		if err != nil || v.node.Absences() == absences {
-			return err
-		}
-	}
-}
-
-// errFailed is the result of requestMember for a member that is declared failed.
-var errFailed = errors.New("the member has failed")
-
-// requestMembers calls requestMember for the members that are not in done, and adds those for which
-// it succeeds.
-func (v *view) requestMembers(ctx context.Context, payload []byte, done *sync.Map) error {
-	n := v.node
-	var mu sync.Mutex
-	failed := map[string]error{}
-	var wg sync.WaitGroup
-
-	// Unlike Alive, Members includes the members that are about to be alive.
-	for _, m := range n.Members() {
-		switch m.State {
-		case cluster.FateFailed:
-			// Queue the message, so that it is among the first that the member gets when it
-			// returns.
-			_ = n.TryPost(m.ID, v.topic, payload)
-			continue
-		case cluster.FateLeft, cluster.FateDead:
-			continue
-		}
-		if _, ok := done.Load(m.ID); ok || m.ID == n.ID() {
-			continue
-		}
-
-		wg.Go(func() {
-			if err := v.requestMember(ctx, m.ID, payload); err == nil {
-				done.Store(m.ID, true)
-			} else if err != errFailed {
-				mu.Lock()
-				failed[m.ID] = err
-				mu.Unlock()
-			}
-		})
-	}
-
-	wg.Wait()
-	for _, err := range failed {
-		if errors.Is(err, cluster.ErrClosed) {
-			return err
-		}
-	}
-	if len(failed) > 0 {
-		return &cluster.PeersError{Failed: failed}
-	}
-	return nil
-}
-
-// requestMember sends an invalidation to one member and waits until it is applied. It also returns
-// nil if the member has gone or has no such cache.
-func (v *view) requestMember(ctx context.Context, id string, payload []byte) error {
-	n := v.node
-
-	// The request must not wait for a member that is declared failed, so it watches the view. The
-	// first signal covers a failure before the call of Notify.
-	changed := make(chan struct{}, 1)
-	changed <- struct{}{}
-	defer n.Notify(changed)()
-
-	requestCtx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	done := make(chan error, 1)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		_, err := n.Request(requestCtx, id, v.topic, payload)
-		done <- err
-	})
-	defer wg.Wait()
-
-	for {
-		select {
-		case err := <-done:
-			switch {
-			case err == nil, errors.Is(err, cluster.ErrNoMember), errors.Is(err, cluster.ErrNoHandler):
-				return nil
-			case n.Fate(id) == cluster.FateFailed:
-				return errFailed // it empties its cache when it returns
-			}
-			return err
-		case <-changed:
-			if n.Fate(id) == cluster.FateFailed {
-				cancel(nil) // a request that was queued is still delivered
-				return errFailed
-			}
-		}
-	}
+	return v.arbiter.RequestAll(ctx, v.topic, payload)
 }

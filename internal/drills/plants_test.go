@@ -152,8 +152,8 @@ var plants = []plant{
 	},
 	{
 		name: "invalidation-is-not-awaited", cell: calmCell, violation: `^safe: S6 .* returned an invalidated entry`,
-		file: "cluster/cache/view.go", anchor: "_, err := n.Request(requestCtx, id, v.topic, payload)",
-		code: `REACHED; err := n.Post(requestCtx, id, v.topic, payload)`,
+		file: "cluster/message_everyone.go", anchor: "_, err := n.Request(requestCtx, id, topic, payload)",
+		code: `REACHED; err := n.Post(requestCtx, id, topic, payload)`,
 	},
 	{
 		name: "limits-are-not-shared", cell: calmCell, violation: `^safe: S7 .* "limits allowed \d+" happened twice`,

@@ -66,6 +66,13 @@ func (l *Life) Stopping() <-chan struct{} {
 	return l.asked
 }
 
+// Started reports whether Run has been called.
+func (l *Life) Started() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.started
+}
+
 // Closed reports whether methods should return ErrClosed.
 func (l *Life) Closed() bool {
 	l.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nines-go/nines/internal/logqueue"
 	"github.com/nines-go/nines/internal/stretch"
 )
 
@@ -194,6 +195,7 @@ func (cfg Config) withDefaults() Config {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+	cfg.Logger = logqueue.Wrap(cfg.Logger) // A log that blocks must not stop a failover.
 	if cfg.testSlack == nil {
 		cfg.testSlack = new(stretch.Slack)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/logqueue"
 	"github.com/nines-go/nines/internal/sqlconn/sqlscan"
 )
 
@@ -271,6 +272,7 @@ func (r *Router) Close() error {
 	}
 
 	r.wg.Wait()
+	logqueue.Flush(t.cfg.Logger)
 	return errors.Join(errs...)
 }
 

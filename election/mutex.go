@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/logqueue"
 	"github.com/nines-go/nines/internal/nilcheck"
 )
 
@@ -39,6 +40,7 @@ type Mutex struct {
 
 	degraded *atomic.Pointer[finding] // nil if all is well
 	attempts health.Progress
+	lines    logqueue.Queue
 	poolSafe atomic.Bool // see requireSafePool
 }
 
@@ -200,7 +202,7 @@ func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 			return l, nil
 		}
 
-		slog.Warn("election: taking a mutex took longer than its TTL; trying again",
+		m.lines.Logger(slog.Default()).Warn("election: taking a mutex took longer than its TTL; trying again",
 			"mutex", m.name, "ttl", m.opts.TTL)
 		_ = l.Unlock(ctx)
 	}
@@ -325,7 +327,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		case errors.Is(err, dbsettings.ErrUnsafe), streak.Hopeless(m.d, dbErr), dbErr != nil && !wait && !slow:
 			return nil, err
 		case dbErr != nil && !streak.Doubtful() && time.Now().After(nextLog):
-			slog.Warn("election: a mutex waits for the database", "mutex", m.name, "error", err)
+			m.lines.Logger(slog.Default()).Warn("election: a mutex waits for the database", "mutex", m.name, "error", err)
 			nextLog = time.Now().Add(waitLogInterval)
 		}
 

@@ -20,6 +20,7 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/logqueue"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/wsfanout"
 )
@@ -64,7 +65,8 @@ type Options struct {
 	// forwarders and configuration stores return an error. [App.Node] and the console see only this
 	// process.
 	NoLinks bool
-	// Logger is the default logger of all parts. The default is slog.Default().
+	// Logger is the default logger of all parts. The default is slog.Default(). If it blocks, the
+	// parts go on: 4,096 lines wait, and later ones are dropped and counted.
 	Logger *slog.Logger
 
 	// Cluster may change the Config of the node before Open uses it. If it leaves Keys empty and
@@ -113,7 +115,8 @@ type App struct {
 	borrowed  *filestore.Store // the part that the program closes, if any
 	errs      []error          // of the calls whose errors Run returns
 	console   *console.Config
-	ownHealth bool // the program mounts the probes
+	ownLogs   []*slog.Logger // the loggers that the program has given to single parts
+	ownHealth bool           // the program mounts the probes
 
 	tables     []func(context.Context) error // see createTables
 	tablesDone int                           // how many of those have succeeded
@@ -147,7 +150,7 @@ func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string
 func newApp(name string, o Options) (*App, error) {
 	a := &App{
 		broker:     o.Broker,
-		log:        cmp.Or(o.Logger, slog.Default()),
+		log:        logqueue.Wrap(cmp.Or(o.Logger, slog.Default())),
 		created:    map[string]any{},
 		migrateTTL: cmp.Or(o.MigrateTTL, defaultMigrateTTL),
 	}
@@ -167,6 +170,8 @@ func newApp(name string, o Options) (*App, error) {
 
 // open connects the pools, and creates the parts that every App has.
 func (a *App) open(ctx context.Context, db any, name string, o Options) error {
+	defer a.flushLogs() // A program exits if it fails.
+
 	if err := a.connect(ctx, db, o.WaitForDatabase); err != nil {
 		return err
 	}
@@ -265,6 +270,7 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 
 	if o.Cluster != nil {
 		o.Cluster(&cfg)
+		cfg.Logger = a.logger(cfg.Logger)
 	}
 
 	// Options.Cluster may have set an address, which links that use only the database would ignore.
@@ -277,6 +283,7 @@ func (a *App) createNode(ctx context.Context, name string, o Options) (err error
 	values := kv.Config{DB: a.db, Logger: a.log}
 	if o.Values != nil {
 		o.Values(&values)
+		values.Logger = a.logger(values.Logger)
 	}
 	if a.values, err = kv.Open(ctx, values); err != nil {
 		return err

@@ -46,6 +46,8 @@ func (a *App) Close() error {
 
 // endUse records that the parts no longer need the pools.
 func (a *App) endUse() error {
+	a.flushLogs()
+
 	a.mu.Lock()
 	a.inUse = false
 	a.mu.Unlock()

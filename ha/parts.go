@@ -63,7 +63,7 @@ func (a *App) Hub(cfg *wsfanout.Config) (*wsfanout.Hub, error) {
 		}
 
 		c.Cursors = cmp.Or[wsfanout.CursorStore](c.Cursors, a.values)
-		c.Logger = cmp.Or(c.Logger, a.log)
+		c.Logger = a.logger(c.Logger)
 		return wsfanout.New(c)
 	})
 }
@@ -82,7 +82,7 @@ func (a *App) Outbox(ctx context.Context, cfg *outbox.Config) (*outbox.Outbox, e
 	return part(a, "Outbox", cfg, func(c outbox.Config) (*outbox.Outbox, error) {
 		c.DB = cmp.Or[outbox.DB](c.DB, a.db)
 		c.Hub = cmp.Or(c.Hub, hub)
-		c.Logger = cmp.Or(c.Logger, a.log)
+		c.Logger = a.logger(c.Logger)
 		return outbox.Open(ctx, c)
 	})
 }
@@ -92,7 +92,7 @@ func (a *App) Outbox(ctx context.Context, cfg *outbox.Config) (*outbox.Outbox, e
 func (a *App) Jobs(cfg *jobs.Config) (*jobs.Runner, error) {
 	return part(a, "Jobs", cfg, func(c jobs.Config) (*jobs.Runner, error) {
 		c.DB = cmp.Or[jobs.DB](c.DB, a.db)
-		c.Logger = cmp.Or(c.Logger, a.log)
+		c.Logger = a.logger(c.Logger)
 		if c.Cluster == nil && !a.noLinks() {
 			c.Cluster = a.node
 		}
@@ -130,7 +130,7 @@ func (a *App) schedule(call string, add func(*jobs.Runner) error) error {
 func (a *App) Limiter(ctx context.Context, cfg *ratelimit.Config) (*ratelimit.Limiter, error) {
 	return part(a, "Limiter", cfg, func(c ratelimit.Config) (*ratelimit.Limiter, error) {
 		c.DB = cmp.Or[ratelimit.DB](c.DB, a.db)
-		c.Logger = cmp.Or(c.Logger, a.log)
+		c.Logger = a.logger(c.Logger)
 		return ratelimit.Open(ctx, c)
 	})
 }
@@ -155,7 +155,7 @@ func (a *App) Elector(cfg *election.Config) (*election.Elector, error) {
 		}
 		c.DB = cmp.Or[election.DB](c.DB, a.db)
 		c.DrainTimeout = cmp.Or(c.DrainTimeout, 15*time.Second)
-		c.Logger = cmp.Or(c.Logger, a.log)
+		c.Logger = a.logger(c.Logger)
 
 		elector, err := election.New(c)
 		if err != nil {

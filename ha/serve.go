@@ -57,6 +57,9 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 		a.inUse = true
 		a.parts = append(a.parts, cfg.Parts...)
 		probes = !a.ownHealth
+		if a.console != nil {
+			a.console.Logger = a.logger(a.console.Logger)
+		}
 		return nil
 	})
 	if err != nil {

@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -198,6 +197,6 @@ func (c *completer) logDelay(res *result, last bool) {
 	if res.failures > 0 {
 		msg = "jobs: cannot record a result because the database does not accept it"
 	}
-	c.recorder.lines.add(slog.LevelWarn, msg, "job", res.e.id, "kind", res.e.kind, "retrying", !last)
+	c.recorder.lines.Warn(msg, "job", res.e.id, "kind", res.e.kind, "retrying", !last)
 	res.logAt = time.Time{}
 }

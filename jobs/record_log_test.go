@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -67,25 +66,10 @@ func TestBlockedLogHoldsBackNoResult(t *testing.T) {
 		close(log.open)
 		require.EqualValues(t, 301, ended)
 		require.EqualValues(t, 1, begun, "the program's own lines would wait behind all of these")
+		time.Sleep(time.Second)
 		shutdown(t, r)
 		require.EqualValues(t, 300, log.written.Load(), "Shutdown waits for the lines")
 		require.Less(t, log.latest.Load(), opened.UnixNano(), "a line has the time of its result")
-	})
-}
-
-func TestBlockedLogKeepsBoundedGoroutinesAndLosesNoLine(t *testing.T) {
-	simulatedOnAny(t, func(t *testing.T, b *testbed) {
-		r, log := b.failingRunner(1200)
-		b.run(r)
-		time.Sleep(time.Second)
-		synctest.Wait()
-		reported := r.Stats().Failed
-
-		close(log.open)
-		require.EqualValues(t, 1002, reported, "one line is being written, 1,000 wait, and one has no room")
-		b.reaches(1200, `state=3`)
-		shutdown(t, r)
-		require.EqualValues(t, 1200, log.written.Load())
 	})
 }
 

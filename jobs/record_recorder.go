@@ -40,7 +40,7 @@ type recorder struct {
 	notifier      *notifier
 	clusterLimits map[string]int
 	counters      counters
-	lines         *resultLog
+	lines         *slog.Logger // for the lines about single jobs; a log that blocks must not stop the results
 	aside         atomic.Int64 // the number of results that are set aside
 }
 
@@ -200,7 +200,7 @@ func (r *recorder) setAside(runCtx context.Context, res result, err error, timed
 		res = res.fallback(err)
 	case 2 * maxRejections:
 		// The fallback has failed too. The claimer will release the job as a lost claim.
-		r.lines.add(slog.LevelError, "jobs: the database rejects every result of a job",
+		r.lines.Error("jobs: the database rejects every result of a job",
 			"job", res.e.id, "kind", res.e.kind, "error", err)
 		r.abandon(runCtx, res)
 		return nil
@@ -280,7 +280,7 @@ func (r *recorder) report(res result, outcome string) {
 		if res.err != nil {
 			attrs = append(attrs, "error", fmt.Sprint(res.err))
 		}
-		r.lines.add(level, msg, attrs...)
+		r.lines.Log(context.Background(), level, msg, attrs...)
 	}
 
 	switch outcome {

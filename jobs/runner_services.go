@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/nines-go/nines/internal/logqueue"
 	"github.com/nines-go/nines/jobs/internal/scheduler"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -135,7 +136,7 @@ func (r *Runner) wire() {
 		promoter:      r.promoter,
 		notifier:      r.notifier,
 		clusterLimits: r.cfg.ClusterLimits,
-		lines:         &resultLog{log: r.log},
+		lines:         logqueue.Wrap(r.log),
 	}
 
 	r.maintainer = &maintainer{

@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/logqueue"
 )
 
 const (
@@ -36,8 +37,9 @@ var errRowLocked = errors.New("another transaction locks the row of the mutex")
 //
 // Its goroutine runs only while there is something to renew or to release.
 type renewer struct {
-	wake chan struct{}
-	wg   sync.WaitGroup
+	wake  chan struct{}
+	wg    sync.WaitGroup
+	lines logqueue.Queue // a log that blocks must not stop the renewals
 
 	// Only the goroutine uses these.
 	failing   bool          // the last renewal failed
@@ -230,7 +232,7 @@ func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) 
 	}
 	results, err := update(first.Store, ctx, grants, single)
 	if !single && isSyntaxError(err) {
-		slog.Warn("election: this database cannot renew mutexes in batches, so hold few at a time", "error", err)
+		w.lines.Logger(slog.Default()).Warn("election: this database cannot renew mutexes in batches, so hold few at a time", "error", err)
 		w.batchSize = 1
 		return slices.Repeat([]outcome{skipped}, len(grants)), nil
 	}
@@ -265,7 +267,7 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	w.failing = err != nil
 	if w.failing && !wasFailing {
 		if context.Cause(first.ctx) != context.Canceled {
-			slog.Warn("election: cannot renew a mutex", "lease", first.Store.Name, "mutexes", len(batch), "error", err)
+			w.lines.Logger(slog.Default()).Warn("election: cannot renew a mutex", "lease", first.Store.Name, "mutexes", len(batch), "error", err)
 		}
 		return // the batch is still the most urgent, and is retried at once on a new connection
 	}

@@ -139,7 +139,7 @@ func TestCommandHasTheClusterAddrOfAServer(t *testing.T) {
 }
 
 func TestCommandReachesServersThroughABroker(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	withPeers(t, func(t *testing.T) {
 		pool := sqlitePool(t)
 		opts := &ha.Options{Broker: wsfanouttest.NewBroker()}
 		requireCommandReaches(t, open(t, pool, opts), open(t, pool, opts), open(t, pool, opts))
@@ -153,7 +153,7 @@ func TestCommandFailsIfItCannotReachTheServers(t *testing.T) {
 	}
 
 	t.Run("another key", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		withPeers(t, func(t *testing.T) {
 			pool := sqlitePool(t)
 			server := open(t, pool, nil)
 			run(t, server, own, noDelay)
@@ -163,7 +163,7 @@ func TestCommandFailsIfItCannotReachTheServers(t *testing.T) {
 		})
 	})
 	t.Run("no database", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		withPeers(t, func(t *testing.T) {
 			pool := sqlitePool(t)
 			command := newEvictionLog(open(t, pool, nil))
 			require.NoError(t, pool.Close())
@@ -173,7 +173,7 @@ func TestCommandFailsIfItCannotReachTheServers(t *testing.T) {
 }
 
 func TestCommandLeavesTheClusterWithoutClose(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	withPeers(t, func(t *testing.T) {
 		pool := sqlitePool(t)
 		server := open(t, pool, nil)
 		run(t, server, own, noDelay)
@@ -192,7 +192,7 @@ func TestCommandLeavesTheClusterWithoutClose(t *testing.T) {
 }
 
 func TestInvalidationAtStartupHidesNoOtherApplication(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	withPeers(t, func(t *testing.T) {
 		pool := sqlitePool(t)
 		server := open(t, pool, nil)
 		run(t, server, own, noDelay)
@@ -206,7 +206,7 @@ func TestInvalidationAtStartupHidesNoOtherApplication(t *testing.T) {
 }
 
 func TestStartupCodeInvalidatesAfterACrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	withPeers(t, func(t *testing.T) {
 		pool := sqlitePool(t)
 		network := clustertest.New(1)
 		opts := &ha.Options{
@@ -223,5 +223,13 @@ func TestStartupCodeInvalidatesAfterACrash(t *testing.T) {
 		require.NoError(t, successor.inv.InvalidateAll(t.Context()))
 		run(t, successor.App, own, noDelay)
 		awaitCluster(t, successor.App)
+	})
+}
+
+// withPeers is bubble.Test for nodes that gossip. Their last probe ends a moment after they do.
+func withPeers(t *testing.T, test func(t *testing.T)) {
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(10 * time.Second) })
+		test(t)
 	})
 }

@@ -26,7 +26,7 @@ func (w writerFunc) Write(b []byte) (int, error) {
 func logWith(write writerFunc) *slog.Logger { return slog.New(slog.NewTextHandler(write, nil)) }
 
 func TestBlockedLogStopsNoWork(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	withPeers(t, func(t *testing.T) {
 		unblock := make(chan struct{})
 		defer close(unblock)
 		blocked := func([]byte) { <-unblock }
@@ -38,8 +38,9 @@ func TestBlockedLogStopsNoWork(t *testing.T) {
 		var ticks atomic.Int64
 		require.NoError(t, app.Every("tick", time.Second, func(context.Context) error {
 			ticks.Add(1)
-			return errors.New("this is logged")
+			return nil
 		}))
+		require.NoError(t, app.Every("failing", time.Second, func(context.Context) error { return errors.New("this is logged") }))
 		p := run(t, app, own, noDelay)
 
 		peer := open(t, pool, nil)

@@ -23,6 +23,9 @@ const (
 	streamGrace = 500 * time.Millisecond
 	// idleChecks is the number of those intervals after which a silent response counts as a stream.
 	idleChecks = 6
+
+	// readHeaderTimeout keeps half a request from holding its connection for ever.
+	readHeaderTimeout = 10 * time.Second
 )
 
 // An endpoint is a server with one of its listeners.
@@ -99,6 +102,9 @@ func serverParts(endpoints []endpoint, others []*part, endSilent bool) (parts []
 		if server := e.server; handlers[server] == nil {
 			handlers[server] = newDrainHandler(server.Handler, endSilent)
 			server.Handler = handlers[server]
+			if server.ReadHeaderTimeout == 0 && server.ReadTimeout == 0 { // ReadTimeout covers the header too
+				server.ReadHeaderTimeout = readHeaderTimeout
+			}
 			if configs[server.TLSConfig] { // each server writes to its TLSConfig when it starts
 				server.TLSConfig = server.TLSConfig.Clone()
 			}

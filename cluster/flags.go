@@ -38,11 +38,11 @@ type Flag struct {
 func (n *Node) SetFlag(ctx context.Context, name, value string, ttl time.Duration) error {
 	switch {
 	case name == "" || len(name) > maxFlagName:
-		return fmt.Errorf("cluster: flag %q has a name of %d bytes; use 1 to %d", name, len(name), maxFlagName)
+		return fmt.Errorf("cluster: flag %.128q has a name of %d bytes; use 1 to %d", name, len(name), maxFlagName)
 	case len(value) > maxTagBytes:
-		return fmt.Errorf("cluster: value of flag %q has %d bytes; use at most %d", name, len(value), maxTagBytes)
+		return fmt.Errorf("cluster: value of flag %.128q has %d bytes; use at most %d", name, len(value), maxTagBytes)
 	case ttl <= 0 || ttl > maxFlagTTL:
-		return fmt.Errorf("cluster: flag %q has a TTL of %v; use one above 0 and up to %v, or ClearFlag", name, ttl, maxFlagTTL)
+		return fmt.Errorf("cluster: flag %.128q has a TTL of %v; use one above 0 and up to %v, or ClearFlag", name, ttl, maxFlagTTL)
 	}
 
 	return n.putFlag(ctx, name, value, ttl)
@@ -109,7 +109,7 @@ func (t *flagTable) set(name, value, by string, ttl time.Duration) error {
 	old := t.flags[name]
 	if live := t.liveLocked(); ttl > 0 && live >= maxFlags && old.expires <= now {
 		t.mu.Unlock()
-		return fmt.Errorf("cluster: flag %q would be the %dth; clear one", name, maxFlags+1)
+		return fmt.Errorf("cluster: flag %.128q would be the %dth; clear one", name, maxFlags+1)
 	}
 	t.flags[name] = flag{value: value, by: by, version: old.version + 1, expires: now + ttl}
 	t.mu.Unlock()

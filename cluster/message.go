@@ -92,7 +92,7 @@ func (n *Node) Request(ctx context.Context, to, topic string, payload []byte) ([
 func (n *Node) Broadcast(ctx context.Context, topic string, payload []byte) error {
 	ids, err := n.waitForView(ctx)
 	if err != nil {
-		return fmt.Errorf("cluster: broadcast %q: %w", topic, err)
+		return fmt.Errorf("cluster: broadcast %.255q: %w", topic, err)
 	}
 
 	var mu sync.Mutex

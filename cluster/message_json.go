@@ -28,14 +28,14 @@ func RequestJSON[A, Q any](ctx context.Context, n *Node, to, topic string, q Q) 
 	var a A
 	payload, err := json.Marshal(q)
 	if err != nil {
-		return a, fmt.Errorf("cluster: request %q to %s: encode %T: %w", topic, to, q, err)
+		return a, fmt.Errorf("cluster: request %.255q to %s: encode %T: %w", topic, to, q, err)
 	}
 	b, err := n.Request(ctx, to, topic, payload)
 	if err != nil {
 		return a, err
 	}
 	if err := json.Unmarshal(b, &a); err != nil {
-		return a, fmt.Errorf("cluster: request %q to %s: decode %T: %w", topic, to, a, err)
+		return a, fmt.Errorf("cluster: request %.255q to %s: decode %T: %w", topic, to, a, err)
 	}
 	return a, nil
 }

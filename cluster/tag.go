@@ -46,11 +46,11 @@ func (n *Node) SetTag(key, value string) error {
 func checkTag(key, value string) error {
 	switch {
 	case key == "" || len(key) > maxTagBytes:
-		return fmt.Errorf("cluster: tag key %q has %d bytes; use 1 to %d", key, len(key), maxTagBytes)
+		return fmt.Errorf("cluster: tag key %.128q has %d bytes; use 1 to %d", key, len(key), maxTagBytes)
 	case len(value) > maxTagBytes:
-		return fmt.Errorf("cluster: value of tag %q has %d bytes; use at most %d", key, len(value), maxTagBytes)
+		return fmt.Errorf("cluster: value of tag %.128q has %d bytes; use at most %d", key, len(value), maxTagBytes)
 	case key == TagPaused:
-		return fmt.Errorf("cluster: tag %q is set by the Node alone", key)
+		return fmt.Errorf("cluster: tag %.128q is set by the Node alone", key)
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func (r *roster) setTag(key, value string) error {
 		hasRoom := r.makeRoomForTagLocked(key)
 		if !hasRoom {
 			r.mu.Unlock()
-			return fmt.Errorf("cluster: tag %q would be the %dth; remove one with SetTag(key, \"\")", key, maxTags+1)
+			return fmt.Errorf("cluster: tag %.128q would be the %dth; remove one with SetTag(key, \"\")", key, maxTags+1)
 		}
 	}
 

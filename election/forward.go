@@ -27,7 +27,7 @@ const maxTopic = 255
 // checkTopic validates a topic of HandleLeader or Forward.
 func (e *Elector) checkTopic(topic string) error {
 	if most := maxTopic - len(e.callTopic("")); topic == "" || len(topic) > most {
-		return fmt.Errorf("election: topic %q has %d bytes: use 1 to %d, which is what the election's name of %d bytes leaves of the cluster's %d", topic, len(topic), most, len(e.cfg.Name), maxTopic)
+		return fmt.Errorf("election: topic %.128q has %d bytes: use 1 to %d, which is what the election's name of %d bytes leaves of the cluster's %d", topic, len(topic), most, len(e.cfg.Name), maxTopic)
 	}
 	return nil
 }

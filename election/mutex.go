@@ -98,7 +98,7 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	if name == "" {
 		bad("name", `""`, "give the mutex a name")
 	} else if err := validName(name); err != nil {
-		bad("name", fmt.Sprintf("%q", name), err.Error())
+		bad("name", fmt.Sprintf("%.128q", name), err.Error())
 	}
 
 	m.opts.TTL = cmp.Or(m.opts.TTL, defaultTTL)

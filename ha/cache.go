@@ -50,6 +50,6 @@ func Cache[T any](app *App, cfg cache.Config[T]) (*cache.Cache[T], error) {
 var errCacheNameInUse = errors.New("a cache or an invalidator has this name already: " +
 	"use that one, or choose another name")
 
-func cachePartName(name string) string { return fmt.Sprintf("Cache %q", name) }
+func cachePartName(name string) string { return fmt.Sprintf("Cache %.255q", name) }
 
-func invalidatorPartName(name string) string { return fmt.Sprintf("Invalidator %q", name) }
+func invalidatorPartName(name string) string { return fmt.Sprintf("Invalidator %.255q", name) }

@@ -24,7 +24,8 @@ import (
 
 // Serve takes the place of server.ListenAndServe. It runs the server and all parts until SIGINT or
 // SIGTERM arrives, ctx ends or a part fails, and then shuts down as [App.Run] does. A second signal
-// ends the process.
+// ends the process. A server without a ReadHeaderTimeout or ReadTimeout gets a ReadHeaderTimeout of
+// 10 s; a negative one turns that off.
 //
 // server may be nil, for a process that only runs jobs. Such a worker does not count as a web node
 // for readiness, "nines drain" or "nines status". A worker that has a server for its probes or

@@ -59,14 +59,14 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 	args := everyArgs{name}
 	switch {
 	case fn == nil:
-		return fmt.Errorf("jobs: %s %q: the function is nil", call, name)
+		return fmt.Errorf("jobs: %s %.128q: the function is nil", call, name)
 	case validName(name) != nil || len(args.Kind()) > maxName:
-		return fmt.Errorf("jobs: %s %q: name it with 1 to %d bytes of printable ASCII without spaces",
+		return fmt.Errorf("jobs: %s %.128q: name it with 1 to %d bytes of printable ASCII without spaces",
 			call, name, maxName-len(everyPrefix))
 	case spec.Err() != nil:
-		return fmt.Errorf("jobs: %s %q: %w", call, name, spec.Err())
+		return fmt.Errorf("jobs: %s %.128q: %w", call, name, spec.Err())
 	case !r.cfg.NoWorkers && !slices.Contains(r.workers.current.Load().queues, defaultQueue):
-		return fmt.Errorf("jobs: %s %q: this process does not serve the queue %q: add it to Config.Queues",
+		return fmt.Errorf("jobs: %s %.128q: this process does not serve the queue %q: add it to Config.Queues",
 			call, name, defaultQueue)
 	}
 

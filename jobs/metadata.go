@@ -32,7 +32,7 @@ func (m Metadata) With(entries map[string]string) Metadata {
 	for key, value := range entries {
 		all[key] = value
 		if !utf8.ValidString(key) || !utf8.ValidString(value) {
-			m.err = fmt.Errorf("entry %q is not valid UTF-8: encode binary data", key)
+			m.err = fmt.Errorf("entry %.128q is not valid UTF-8: encode binary data", key)
 		}
 	}
 

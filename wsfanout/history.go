@@ -190,7 +190,7 @@ func (r *historyReader) position(ctx context.Context) (cursor.Position, error) {
 func parseBound(field string, p Position) (cursor.Position, error) {
 	epoch, err := cursor.ParseTerm(cursor.EpochAt(p.Epoch, p.Offset))
 	if err != nil || (epoch.IsZero() && p.Offset != 0) {
-		return cursor.Position{}, fmt.Errorf("the epoch %q of %s is not valid: give a Position that a hub has returned", p.Epoch, field)
+		return cursor.Position{}, fmt.Errorf("the epoch %.128q of %s is not valid: give a Position that a hub has returned", p.Epoch, field)
 	}
 	return cursor.Position{Epoch: epoch, Offset: p.Offset}, nil
 }

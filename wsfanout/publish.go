@@ -84,10 +84,10 @@ func (h *Hub) ValidateMessage(topic string, data []byte, opts *PublishOptions) e
 
 func (c *Config) checkTopic(topic string) error {
 	if topic == "" || len(topic) > maxTopicLen || !utf8.ValidString(topic) {
-		return fmt.Errorf("topic %q is not UTF-8 of 1 to %d bytes", topic, maxTopicLen)
+		return fmt.Errorf("topic %.128q is not UTF-8 of 1 to %d bytes", topic, maxTopicLen)
 	}
 	if strings.HasPrefix(topic, bus.Prefix) && c.usesBus() {
-		return fmt.Errorf("topic %q begins with %q, which hubs use among themselves", topic, bus.Prefix)
+		return fmt.Errorf("topic %.128q begins with %q, which hubs use among themselves", topic, bus.Prefix)
 	}
 	return nil
 }

@@ -126,7 +126,7 @@ func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byt
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), pb.cfg.MaxMessage)
 	}
 	if len(o.ID) > maxIDLen || !utf8.ValidString(o.ID) || (o.ID != "" && o.ID[0] == 0) {
-		return nil, fmt.Errorf("wsfanout: publish: ID %q is not UTF-8 of at most %d bytes, or begins with NUL",
+		return nil, fmt.Errorf("wsfanout: publish: ID %.128q is not UTF-8 of at most %d bytes, or begins with NUL",
 			o.ID, maxIDLen)
 	}
 
@@ -135,7 +135,11 @@ func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byt
 	b := pb.cfg.Broker
 	tooLargeForHubs := len(raw) > pb.cfg.MaxMessage+64<<10
 	if tooLargeForHubs || (b != nil && len(raw) > b.MaxData()-brokerHeader+1) {
-		return nil, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, len(raw)-len(data))
+		extra := len(raw) - len(data)
+		if len(o.ConflateKey) > extra/2 {
+			return nil, fmt.Errorf("%w: %d bytes of ConflateKey", ErrTooLarge, len(o.ConflateKey))
+		}
+		return nil, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, extra)
 	}
 	return raw, nil
 }

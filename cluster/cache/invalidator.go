@@ -98,7 +98,7 @@ func checkIdentity(node *cluster.Node, name string) (errs []error) {
 		errs = append(errs, fmt.Errorf("cache: %w", err))
 	}
 	if name == "" || len(name) > maxName {
-		errs = append(errs, fmt.Errorf("cache: Name %q has %d bytes; use 1 to %d, the same on all nodes", name, len(name), maxName))
+		errs = append(errs, fmt.Errorf("cache: Name %.128q has %d bytes; use 1 to %d, the same on all nodes", name, len(name), maxName))
 	}
 	return errs
 }

@@ -114,7 +114,7 @@ func (s *Store) Namespace(name string) *Store {
 	case name == "" || len(name) > 64 || strings.ContainsAny(name, "/\x00"):
 		derived.misuse = fmt.Errorf("namespace %.70q: use 1 to 64 bytes, without a slash or a zero byte", name)
 	case strings.Count(derived.namespace, "/") > 3:
-		derived.misuse = fmt.Errorf("namespace %q: nest at most three", derived.namespace)
+		derived.misuse = fmt.Errorf("namespace %.128q: nest at most three", derived.namespace)
 	}
 	return &derived
 }

@@ -80,7 +80,7 @@ func (m *Mirror) verify(id, version, sum string, signature []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w of extension %s: none of Config.Keys has signed version %q with this content", ErrSignature, id, version)
+	return fmt.Errorf("%w of extension %s: none of Config.Keys has signed version %.128q with this content", ErrSignature, id, version)
 }
 
 // begin returns an error if the Mirror is closed or id is not valid.
@@ -89,7 +89,7 @@ func (m *Mirror) begin(id string) error {
 		return ErrClosed
 	}
 	if !validID.MatchString(id) {
-		return fmt.Errorf("mirror: the ID %q: use 1 to 64 of a-z, 0-9, dot, underline and hyphen, the first a letter or digit", id)
+		return fmt.Errorf("mirror: the ID %.128q: use 1 to 64 of a-z, 0-9, dot, underline and hyphen, the first a letter or digit", id)
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (m *Mirror) Install(ctx context.Context, id, version string, bundle io.Read
 		return Extension{}, err
 	}
 	if len(version) > 128 || strings.ContainsFunc(version, unicode.IsControl) {
-		return Extension{}, fmt.Errorf("mirror: the version %q: use at most 128 bytes without control characters", version)
+		return Extension{}, fmt.Errorf("mirror: the version %.128q: use at most 128 bytes without control characters", version)
 	}
 	if opts == nil {
 		opts = &InstallOptions{}

@@ -35,7 +35,7 @@ func parseCron(expr string) (*cron, error) {
 	if strings.HasPrefix(expr, "@") {
 		full, ok := macros[strings.ToLower(expr)]
 		if !ok {
-			return nil, fmt.Errorf("macro %q is not known: use @hourly, @daily, @weekly, @monthly, @yearly or @every", expr)
+			return nil, fmt.Errorf("macro %.128q is not known: use @hourly, @daily, @weekly, @monthly, @yearly or @every", expr)
 		}
 		expr = full
 	}
@@ -51,7 +51,7 @@ func parseCron(expr string) (*cron, error) {
 		p := fields[i]
 		set, err := parseField(f[i], p.low, p.high, p.names)
 		if err != nil {
-			return nil, fmt.Errorf("%s %q: %w", p.name, f[i], err)
+			return nil, fmt.Errorf("%s %.128q: %w", p.name, f[i], err)
 		}
 		*to = set
 	}
@@ -81,7 +81,7 @@ func parseField(field string, low, high int, names []string) (uint64, error) {
 		if stepped {
 			n, err := strconv.Atoi(stepText)
 			if err != nil || n < 1 || n > high {
-				return 0, fmt.Errorf("step %q: use a number from 1 to %d", stepText, high)
+				return 0, fmt.Errorf("step %.128q: use a number from 1 to %d", stepText, high)
 			}
 			step = n
 		}
@@ -99,7 +99,7 @@ func parseField(field string, low, high int, names []string) (uint64, error) {
 					return 0, err
 				}
 				if to < from {
-					return 0, fmt.Errorf("range %q runs backwards: write it as two", span)
+					return 0, fmt.Errorf("range %.128q runs backwards: write it as two", span)
 				}
 			case !stepped:
 				to = from
@@ -125,13 +125,13 @@ func value(text string, low, high int, names []string) (int, error) {
 	// Atoi would take a sign.
 	for _, r := range text {
 		if r < '0' || r > '9' {
-			return 0, fmt.Errorf("%q is not a value of this field: use %d to %d", text, low, high)
+			return 0, fmt.Errorf("%.128q is not a value of this field: use %d to %d", text, low, high)
 		}
 	}
 
 	n, err := strconv.Atoi(text)
 	if err != nil || n < low || n > high {
-		return 0, fmt.Errorf("%q is not a value of this field: use %d to %d", text, low, high)
+		return 0, fmt.Errorf("%.128q is not a value of this field: use %d to %d", text, low, high)
 	}
 	return n, nil
 }

@@ -31,7 +31,7 @@ func Parse(expr string) (Rule, error) {
 	}
 	rule, err := parse(words)
 	if err != nil {
-		return Rule{}, fmt.Errorf("cron expression %q: %w", expr, err)
+		return Rule{}, fmt.Errorf("cron expression %.128q: %w", expr, err)
 	}
 	return rule, nil
 }
@@ -61,7 +61,7 @@ func Every(d time.Duration) (Rule, error) {
 func parseEvery(text string) (Rule, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		return Rule{}, fmt.Errorf("interval %q: use a duration such as 90s, 1h30m or 48h", text)
+		return Rule{}, fmt.Errorf("interval %.128q: use a duration such as 90s, 1h30m or 48h", text)
 	}
 	return Every(d)
 }

@@ -321,12 +321,12 @@ func TestOnlyItsOwnStoreIsClosed(t *testing.T) {
 	}
 }
 
-func TestCloseReportsInvalidationsThatNoPeerGot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { // fails if a goroutine still waits for the node
+func TestCloseEndsWhatAnInvalidationHasStarted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) { // fails if a goroutine remains
 		app := open(t, sqlitePool(t), nil)
 		inv := must(app.Invalidator(cache.InvalidatorConfig{Name: "users", Flush: func() {}}))
 		require.NoError(t, inv.Invalidate(t.Context(), "ann"))
-		require.ErrorContains(t, app.Close(), `"users"`)
+		require.NoError(t, app.Close())
 	})
 }
 

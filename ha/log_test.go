@@ -25,6 +25,10 @@ func (w writerFunc) Write(b []byte) (int, error) {
 
 func logWith(write writerFunc) *slog.Logger { return slog.New(slog.NewTextHandler(write, nil)) }
 
+type loggedJob struct{}
+
+func (loggedJob) Kind() string { return "logged" }
+
 func TestBlockedLogStopsNoWork(t *testing.T) {
 	withPeers(t, func(t *testing.T) {
 		unblock := make(chan struct{})
@@ -33,14 +37,13 @@ func TestBlockedLogStopsNoWork(t *testing.T) {
 
 		pool := sqlitePool(t)
 		app := must(ha.Open(t.Context(), pool, "test", &ha.Options{Logger: logWith(blocked)}))
-		must(app.Jobs(&jobs.Config{Logger: logWith(blocked)}))
+		runner := must(app.Jobs(&jobs.Config{Logger: logWith(blocked)}))
 		elector := must(app.Elector(nil))
-		var ticks atomic.Int64
-		require.NoError(t, app.Every("tick", time.Second, func(context.Context) error {
-			ticks.Add(1)
-			return nil
-		}))
-		require.NoError(t, app.Every("failing", time.Second, func(context.Context) error { return errors.New("this is logged") }))
+		var attempts atomic.Int64
+		require.NoError(t, jobs.AddWorker(runner, func(context.Context, *jobs.Job[loggedJob]) error {
+			attempts.Add(1)
+			return errors.New("this is logged")
+		}, &jobs.WorkerOptions{MaxAttempts: 1}))
 		p := run(t, app, own, noDelay)
 
 		peer := open(t, pool, nil)
@@ -48,9 +51,11 @@ func TestBlockedLogStopsNoWork(t *testing.T) {
 		awaitCluster(t, app, peer)
 		require.NoError(t, stopPeer())
 
-		before := ticks.Load()
-		time.Sleep(20 * time.Second)
-		require.Greater(t, ticks.Load(), before+5)
+		for range 10 {
+			must(runner.Enqueue(t.Context(), loggedJob{}, nil))
+			time.Sleep(2 * time.Second)
+		}
+		require.EqualValues(t, 10, attempts.Load())
 		require.True(t, elector.IsLeader())
 		require.NoError(t, p.stop())
 		require.NoError(t, app.Close())

@@ -118,7 +118,7 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		var id int64
 		r.enqueuing.Track(func() error {
 			id, err = s.Inserts().Insert(ctx, row)
-			if errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+			if errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) || errors.Is(err, store.ErrOtherOrder) {
 				return nil
 			}
 			return err

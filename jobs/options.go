@@ -58,7 +58,7 @@ type EnqueueOptions struct {
 	//
 	// A running job is superseded instead: its attempt goes on, but the job is cancelled if it would
 	// need another. The new job starts when that attempt has ended. If the superseded job has an
-	// OrderKey, the new one gets it in place of its own.
+	// OrderKey, a new one without any gets it, and one with another is refused.
 	Replace bool
 	// Debounce is Replace with a RunAt that lies this far ahead by the database's clock, at most 366
 	// days. The job thus runs once no further one with its UniqueKey has been enqueued for so long.

@@ -47,7 +47,7 @@ func TestSuccessorWaitsForTheSupersededAttempt(t *testing.T) {
 			{name: "first has no order key, as from 0.1.7", second: replace},
 			{name: "order key added", first: replace, second: options{Replace: true, OrderKey: "b"}, wantOrderKey: "b"},
 			{name: "order key removed", first: options{OrderKey: "a"}, second: replace, wantOrderKey: "a"},
-			{name: "order key changed", first: options{OrderKey: "a"}, second: options{Replace: true, OrderKey: "b"}, wantOrderKey: "a"},
+			{name: "same order key", first: options{OrderKey: "a"}, second: options{Replace: true, OrderKey: "a"}, wantOrderKey: "a"},
 		} {
 			c.first.UniqueKey = c.name
 			c.second.UniqueKey = c.name
@@ -85,6 +85,46 @@ func TestSuccessorWaitsForTheSupersededAttempt(t *testing.T) {
 			require.Equal(t, []int{1, 2}, ran, c.name)
 			require.Equal(t, c.wantOrderKey, b.info(r, second).OrderKey, c.name)
 		}
+	})
+}
+
+func TestRunningJobIsNotSupersededUnderAnotherOrderKey(t *testing.T) {
+	forEach(t, func(t *testing.T, b *testbed) {
+		ctx := t.Context()
+		r := b.runner(nil)
+		moved := &jobs.EnqueueOptions{UniqueKey: "k", Replace: true, OrderKey: "b"}
+
+		var refusals []error
+		var keyAfterwards string
+		addNote(t, r, func(_ context.Context, job *jobs.Job[note]) error {
+			if job.Args.N != 1 {
+				return nil
+			}
+
+			_, err := r.Enqueue(ctx, note{}, moved)
+			tx, txErr := b.db().BeginTx(ctx, nil)
+			require.NoError(t, txErr)
+			_, txErr = r.EnqueueTx(ctx, tx, note{}, moved)
+			require.NoError(t, tx.Commit())
+
+			refusals = []error{err, txErr}
+			keyAfterwards = b.info(r, job.ID).UniqueKey
+			return nil
+		}, nil)
+
+		_, err := r.Enqueue(ctx, note{N: 1}, &jobs.EnqueueOptions{UniqueKey: "k", Replace: true, OrderKey: "a"})
+		require.NoError(t, err)
+		b.stepOnce(r)
+		require.Len(t, refusals, 2)
+		for _, err := range refusals {
+			require.ErrorContains(t, err, `runs with the OrderKey "a"`)
+			require.NotErrorIs(t, err, jobs.ErrUnknownOutcome)
+		}
+		require.Equal(t, "k", keyAfterwards)
+
+		id, err := r.Enqueue(ctx, note{}, moved)
+		require.NoError(t, err)
+		require.Equal(t, "b", b.info(r, id).OrderKey)
 	})
 }
 

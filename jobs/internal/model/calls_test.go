@@ -91,11 +91,27 @@ func (w *world) enqueue(kind string, o jobs.EnqueueOptions, tx bool) *job {
 		id, err = w.caller.Enqueue(w.ctx, args, sent)
 	}
 	w.log("enqueue %s {%s} (in a transaction: %t): #%d, %v", kind, text, tx, id, err)
-	if !w.refused(o, tx, err) {
+	if rival := w.runsInOtherLine(kind, o); rival != nil {
+		if err == nil || !strings.Contains(err.Error(), "runs with the OrderKey") {
+			violate("replace", rival.id, "runs with another order key, but Enqueue returned %v", err)
+		}
+	} else if !w.refused(o, tx, err) {
 		w.enqueued(kind, w.versions, o, id, err)
 	}
 	w.compare(w.observe())
 	return w.job(id)
+}
+
+// runsInOtherLine returns the running job that o would supersede, if their own order keys differ.
+func (w *world) runsInOtherLine(kind string, o jobs.EnqueueOptions) *job {
+	holder := w.holder(kind, o.UniqueKey)
+	if holder == nil || !holder.running() || (!o.Replace && o.Debounce == 0) {
+		return nil
+	}
+	if key := holder.shownOrderKey(); key == "" || o.OrderKey == "" || key == o.OrderKey {
+		return nil
+	}
+	return holder
 }
 
 func (w *world) enqueued(kind string, version int, o jobs.EnqueueOptions, id int64, err error) {
@@ -145,6 +161,9 @@ func (w *world) enqueueAll(kind string, all []jobs.EnqueueOptions, tx bool) {
 	var texts []string
 	first := w.versions + 1
 	for i := range all {
+		if rival := w.runsInOtherLine(kind, all[i]); rival != nil {
+			all[i].OrderKey = rival.OrderKey
+		}
 		texts = append(texts, describe(all[i]))
 		sent := w.prepare(&all[i])
 		requests = append(requests, jobs.EnqueueRequest{Args: argsOf(kind, w.versions), Options: *sent})

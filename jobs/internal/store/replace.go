@@ -7,6 +7,9 @@ import (
 	"fmt"
 )
 
+// ErrOtherOrder refuses a job that cannot supersede a running one.
+var ErrOtherOrder = errors.New("cannot replace it: keep one OrderKey for each UniqueKey, or enqueue again when that job has ended")
+
 // insertWhileWaiting inserts j unless a waiting job has its unique key. It takes the key from a job
 // that runs, or that would resume at a checkpoint, because either may be past the change that j is
 // about. Call it within a transaction: the lock on the waiting job keeps that job from starting
@@ -26,6 +29,7 @@ func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error
 		return 0, err
 	}
 
+	ownOrder := ExplicitOrderKey(j.OrderKey)
 	var loser int64       // the job that has lost the key
 	var loserOrder string // its order key
 	for range 100 {
@@ -39,6 +43,10 @@ func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error
 			return id, s.replace(ctx, id, j)
 		case h.state < Running && !j.Replace && !h.resumes:
 			return id, ErrDuplicate
+		case h.state == Running && j.Replace && ownOrder != "" && h.keepsOrderKey() && h.orderKey != ownOrder:
+			// A job has one line, so the new one could not wait both in its own and for the holder.
+			return 0, fmt.Errorf("job %d has the unique key and runs with the OrderKey %q, so a job with the OrderKey %q %w",
+				id, h.orderKey, ownOrder, ErrOtherOrder)
 		case h.state < Done:
 			if err := s.run(ctx, `UPDATE nines_jobs SET unique_key=NULL WHERE id=?`, id); err != nil {
 				return 0, err

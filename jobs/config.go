@@ -104,7 +104,7 @@ type Config struct {
 	// has stopped. It covers the kinds that some node has a worker for, or all if its node has none.
 	Keep time.Duration
 	// KeepByState replaces Keep for the jobs that have ended in the given states, such as
-	// [StateFailed]. Every Runner deletes by its own values, so configure all alike.
+	// [StateFailed]. If nodes differ, the rule of Keep applies to each state.
 	KeepByState map[string]time.Duration
 	// Logger receives failed jobs, rescues and database errors. nil is slog.Default(). Under Run, the
 	// lines about results are written in the background, and Shutdown waits for them.

@@ -3,6 +3,7 @@ package ha_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"regexp"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/ha/hapgx"
@@ -107,6 +109,9 @@ func TestEveryCallFailsOnAFrozenPool(t *testing.T) {
 		unused := must(jobs.New(jobs.Config{DB: app.DB()}))
 		id := must(runner.Enqueue(ctx, chore{}, nil))
 
+		ended := must(runner.Enqueue(ctx, chore{}, nil))
+		require.NoError(t, runner.Cancel(ctx, ended))
+
 		debounce := &jobs.EnqueueOptions{UniqueKey: "k", Debounce: time.Hour}
 		calls := map[string]func() error{
 			"Enqueue":       func() error { return errorOf(runner.Enqueue(ctx, chore{}, nil)) },
@@ -114,6 +119,7 @@ func TestEveryCallFailsOnAFrozenPool(t *testing.T) {
 			"Debounce":      func() error { return errorOf(runner.Enqueue(ctx, chore{}, debounce)) },
 			"EnqueueMany":   func() error { return errorOf(runner.EnqueueMany(ctx, []jobs.Args{chore{}, chore{}}, nil)) },
 			"job":           func() error { return errorOf(runner.Get(ctx, id)) },
+			"Wait":          func() error { return errorOf(runner.Wait(ctx, ended)) },
 			"Cancel":        func() error { return runner.Cancel(ctx, id) },
 			"PauseQueue":    func() error { return runner.PauseQueue(ctx, "other", true) },
 			"Set":           func() error { return values.Set(ctx, "k", nil, time.Hour) },
@@ -188,34 +194,38 @@ func runChores(t *testing.T, app *ha.App, n int, work func(context.Context) erro
 	reader := must(jobs.New(jobs.Config{DB: connbudget.BackgroundOf(app.DB())}))
 	states := map[string]int{}
 	for _, id := range ids {
-		info, _ := reader.Wait(ctx, id)
+		info, err := reader.Wait(ctx, id)
+		for connbudget.IsFrozen(err) { // SQLite has no background pool.
+			info, err = reader.Wait(ctx, id)
+		}
 		states[info.State]++
 	}
 	return states
 }
 
-func TestJobsThatFreezeThePoolLoseTheirAttempts(t *testing.T) {
-	t.Parallel()
-	driver, dsn := lab.Database(t)
-	app := connect(t, driver, dsn, nil)
+// The first jobs freeze the pool, and the rest of the backlog would freeze it again and again.
+func TestBacklogOfJobsThatFreezeThePoolSucceeds(t *testing.T) {
+	onEachPool(t, func(t *testing.T, app *ha.App) {
+		const backlog = 12
+		states := runChores(t, app, backlog, func(ctx context.Context) error {
+			conn, err := app.DB().Conn(ctx)
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			if _, err := conn.ExecContext(ctx, "SELECT 1"); err != nil {
+				return err
+			}
 
-	var begun sync.WaitGroup
-	begun.Add(10)
-	states := runChores(t, app, 10, func(ctx context.Context) error {
-		tx, err := app.DB().BeginTx(ctx, nil)
-		begun.Done()
-		if err != nil {
-			return err
-		}
-		defer tx.Rollback()
-
-		begun.Wait()
-		return app.Values().Set(ctx, "k", nil, time.Hour)
+			time.Sleep(500 * time.Millisecond) // lets the other jobs take the remaining connections
+			return app.Values().Set(ctx, "k", nil, time.Hour)
+		})
+		require.Equal(t, map[string]int{jobs.StateSucceeded: backlog}, states)
+		require.NoError(t, app.DB().PingContext(timing.Context(t)))
 	})
-	require.Equal(t, map[string]int{jobs.StateFailed: 10}, states)
-	require.NoError(t, app.DB().PingContext(timing.Context(t)))
 }
 
+// The pool is free again when the worker returns, and the worker's error wraps nothing.
 func TestJobKeepsItsAttemptIfOthersHoldThePool(t *testing.T) {
 	t.Parallel()
 	driver, dsn := lab.Database(t)
@@ -223,17 +233,48 @@ func TestJobKeepsItsAttemptIfOthersHoldThePool(t *testing.T) {
 	app.DB().SetMaxOpenConns(4)
 
 	var runs atomic.Int32
-	var release atomic.Pointer[func()]
 	states := runChores(t, app, 1, func(ctx context.Context) error {
 		if runs.Add(1) == 1 {
-			release.Store(new(takeAll(t, app)))
-		} else {
-			(*release.Load())()
+			defer takeAll(t, app)()
 		}
-		return app.Values().Set(ctx, "k", nil, time.Hour)
+		if err := app.Values().Set(ctx, "k", nil, time.Hour); err != nil {
+			return errors.New(err.Error())
+		}
+		return nil
 	})
 	require.Equal(t, map[string]int{jobs.StateSucceeded: 1}, states)
 	require.EqualValues(t, 2, runs.Load())
+}
+
+func TestSecretWaitsOnceForAFrozenPool(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	app := connect(t, driver, dsn, nil)
+	app.DB().SetMaxOpenConns(4)
+	values := app.Values()
+	takeAll(t, app)
+
+	var failures freezeCounter
+	_, err := values.Secret(connbudget.WithFreezeObserver(timing.Context(t), &failures), "s", 32)
+	require.ErrorContains(t, err, "the connection pool is full")
+	require.LessOrEqual(t, failures.Load(), int32(1))
+}
+
+type freezeCounter struct{ atomic.Int32 }
+
+func (c *freezeCounter) ObserveFreeze(*connbudget.FrozenError) { c.Add(1) }
+
+func TestLimiterNamesAFullPool(t *testing.T) {
+	onEachPool(t, func(t *testing.T, app *ha.App) {
+		ctx := timing.Context(t)
+		limiter := must(app.Limiter(ctx, nil))
+		limit := ratelimit.Limit{Key: "k", Max: 5, Interval: time.Minute}
+		takeAll(t, app)
+
+		_, err := limiter.Attempt(ctx, func() bool { return true }, limit)
+		require.ErrorContains(t, err, "the connection pool is full")
+		require.ErrorContains(t, limiter.Reset(ctx, limit), "the connection pool is full")
+	})
 }
 
 // The call waits at the end of a queue that takes 12 s, and that database/sql does not see.

@@ -13,6 +13,7 @@ type attemptSet struct {
 	workers *workerSet
 	// noDedicated is Config.NoDedicatedWorkers: every attempt occupies a worker of its queue.
 	noDedicated bool
+	freezes     freezes
 
 	mu      sync.Mutex
 	running map[int64]*execution // by job ID
@@ -137,7 +138,12 @@ func (s *attemptSet) untracked(ids []int64) []int64 {
 func (s *attemptSet) freeWorkers(queue string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return max(s.workers.limits()[queue]-s.busy[queue], 0)
+	return s.freeWorkersLocked(queue)
+}
+
+func (s *attemptSet) freeWorkersLocked(queue string) int {
+	limit := min(s.workers.limits()[queue], s.freezes.workerLimit(queue))
+	return max(limit-s.busy[queue], 0)
 }
 
 // mostlyBusy reports whether at least half of the workers of every queue are occupied.
@@ -271,7 +277,7 @@ func (s *attemptSet) stats(queues []string) (room map[string]int64, running []Ru
 
 	s.mu.Lock()
 	for _, queue := range queues {
-		room[queue] = int64(max(s.workers.limits()[queue]-s.busy[queue], 0))
+		room[queue] = int64(s.freeWorkersLocked(queue))
 	}
 	for _, e := range s.running {
 		running = append(running, RunningInfo{

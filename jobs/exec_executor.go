@@ -129,7 +129,7 @@ func (x *executor) execute(ctx context.Context, e *execution) {
 		}
 	}()
 
-	err = guard(func() error { return e.work(ctx) })
+	err = guard(func() error { return e.work(connbudget.WithFreezeObserver(ctx, e)) })
 }
 
 // work calls the worker with its middleware, unless the job's schedule is disabled.
@@ -161,9 +161,6 @@ func (x *executor) submit(res result) {
 		x.wakeClaimer.send()
 	}
 }
-
-// frozenPoolBackoff is how long a job waits after it has failed on a pool that others keep frozen.
-const frozenPoolBackoff = 5 * time.Second
 
 // classify sets the outcome from the worker's error and the cause of its context. It keeps only the
 // text of the error, so that the recorder never calls the application's code.
@@ -197,10 +194,8 @@ func (res *result) classify(err, cause error) {
 		res.err = errors.New(v.Error())
 	case err == errUncommitted:
 		res.fail()
-	case cause == nil && connbudget.HeldByOthers(err):
-		// A worker whose own transaction has frozen the pool has freed a connection by now.
+	case cause == nil && res.excuseFreeze(err):
 		res.outcome = store.OutSnoozed
-		res.delay = frozenPoolBackoff
 		res.err = nil
 	default:
 		if cause != nil {
@@ -210,6 +205,20 @@ func (res *result) classify(err, cause error) {
 		res.fail()
 		res.applyPolicy(err)
 	}
+}
+
+// excuseFreeze reports whether the attempt has met a frozen pool and does not count for that reason.
+// It then sets the delay. The error may come from a call that ran under another context.
+func (res *result) excuseFreeze(err error) (excused bool) {
+	if !res.e.metFreeze.Load() && !connbudget.IsFrozen(err) {
+		return false
+	}
+
+	delay, excused := res.e.executor.attempts.freezes.excuse(res.e.id)
+	if excused {
+		res.delay = delay
+	}
+	return excused
 }
 
 // guard calls fn and turns a panic into an error with the stack.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -18,7 +19,8 @@ import (
 //
 // Wait polls, at first quickly and then about once per Config.Poll, and holds no connection in
 // between. It logs an outage of the database and waits through it, but returns an error that
-// waiting cannot cure, such as a missing privilege. The end of ctx does not affect the job.
+// waiting cannot cure, such as a missing privilege or a frozen pool. The end of ctx does not affect
+// the job.
 //
 // A Runner that is shutting down starts no job, so a worker may then wait for another node.
 func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
@@ -40,7 +42,8 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 			err = ErrNotFound // a failover has lost the job, and another has its ID
 		}
 
-		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.dialect, err)
+		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || connbudget.IsFrozen(err) ||
+			streak.Hopeless(r.dialect, err)
 		keepsTrying := err != nil && !final
 		if keepsTrying && !logged && ctx.Err() == nil && !streak.Doubtful() {
 			r.log.Warn("jobs: Wait cannot read its job and keeps trying", "job", id, "error", err)

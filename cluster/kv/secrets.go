@@ -42,7 +42,11 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 	id := secretID{"secret" + s.namespace, name}
 	var server string
 	if s.issued.accepts(id) {
-		server, _ = s.server(ctx) // After a failure, Run repeats the query.
+		// After another failure, Run repeats the query.
+		var err error
+		if server, err = s.server(ctx); connbudget.IsFrozen(err) {
+			return nil, fmt.Errorf("kv: secret %q: %w", name, err)
+		}
 	}
 
 	secret, err := s.readSecret(ctx, id)

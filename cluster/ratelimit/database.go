@@ -3,6 +3,7 @@ package ratelimit
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -157,13 +158,18 @@ func read[T any](ctx context.Context, d *database, op operation[T]) (T, bool) {
 
 // send runs op within the timeout. It takes no slot, and does not report the result.
 func send[T any](ctx context.Context, d *database, op operation[T]) (T, error) {
-	return connbudget.Await(ctx, d.timeout, func(ctx context.Context) (v T, err error) {
+	v, err := connbudget.Await(ctx, d.timeout, func(ctx context.Context) (v T, err error) {
 		err = d.table.Retry(ctx, func(q expiring.Querier) (err error) {
 			v, err = op(ctx, q)
 			return err
 		})
 		return v, err
 	})
+	if errors.Is(err, context.DeadlineExceeded) && d.table.PoolIsFull() {
+		err = fmt.Errorf("the connection pool is full: call the limiter outside your transactions, "+
+			"or raise MaxOpenConns or pool_max_conns: %w", err)
+	}
+	return v, err
 }
 
 // report begins or ends an outage according to the result of a statement.

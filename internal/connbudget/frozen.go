@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/internal/cpulag"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/wake"
 )
@@ -25,18 +24,18 @@ const (
 	// quietTicks is how long a monitor relies on its waiters alone to show that the pool moves.
 	quietTicks = 2
 	// lingerTicks is how long a monitor outlasts its waiters while no bid has succeeded. That serves
-	// HeldByOthers, and calls whose deadlines are shorter than frozenTicks.
+	// calls whose deadlines are shorter than frozenTicks.
 	lingerTicks = 3
 	// bidsPerTick and maxBids let the bids outnumber the other users of a pool; see monitor.
 	bidsPerTick, maxBids = 100, 600
-	// handOverTime is how long a connection that was released may take to reach a bid.
-	handOverTime = 250 * time.Millisecond
+	// relapseTime is how long a pool is expected to freeze again after failed calls have freed it.
+	relapseTime = 2 * time.Minute
 	// logInterval is the least time between two log lines about one pool.
 	logInterval = time.Minute
 )
 
 const (
-	frozenCause = "the connection pool is full, and no connection has come free for 9s; " +
+	frozenCause = "the connection pool is full, and no connection has come free for seconds; " +
 		"callers may be waiting for a second connection while their transactions hold the first"
 	frozenRemedy = "inside a transaction, use EnqueueTx, SaveTx or WithTx, and make other calls before or " +
 		"after it; if the transactions are only long, run fewer at once, or raise MaxOpenConns or pool_max_conns"
@@ -46,9 +45,8 @@ const (
 type FrozenError struct {
 	// Unsent is set if the call is known to have had no connection.
 	Unsent bool
-
-	monitor *monitor
-	thaws   uint64 // those of the monitor at the failure
+	// PoolSize is the limit of the pool, or 0 if that is unknown.
+	PoolSize int
 }
 
 func (*FrozenError) Error() string { return frozenCause + ": " + frozenRemedy }
@@ -59,19 +57,6 @@ func IsFrozen(err error) bool {
 	return ok
 }
 
-// HeldByOthers reports whether err has a *FrozenError whose pool is still frozen. If the caller that
-// got err has released all that it held, it has then had no part in the freeze.
-func HeldByOthers(err error) bool {
-	frozen, ok := errors.AsType[*FrozenError](err)
-	if !ok {
-		return false
-	}
-
-	time.Sleep(cpulag.Extend(handOverTime))
-	m := frozen.monitor
-	return !m.hasMoved() && m.thaws.Load() == frozen.thaws
-}
-
 // A monitor tells a frozen pool from a busy one while calls are waiting for it.
 //
 // The length of one wait shows nothing, because database/sql gives a free connection to a random
@@ -80,12 +65,15 @@ func HeldByOthers(err error) bool {
 // that one request is all but sure to get the next, which it returns at once.
 //
 // A pool that hides its limit counts its successes, and gets one bid, which shows that it is full.
+//
+// If the pool moves right after its waiters have failed, they probably held it, and more such
+// callers may follow. For relapseTime, the monitor then bids for only one tick, provided that there
+// are enough waiters to hold every connection. A failure that frees nothing ends that time.
 type monitor struct {
 	db     DB
 	key    any
 	served atomic.Uint64 // the waiters and bids that have got a connection
-	moves  atomic.Uint64 // the result of countMoves when the pool last moved
-	thaws  atomic.Uint64 // increases with each tick in which the pool moves, and at the monitor's end
+	moves  uint64        // the result of countMoves when the pool last moved; belongs to run
 
 	wakeup     chan struct{}      // the monitor may be able to end
 	stopSearch context.CancelFunc // ends findRouter
@@ -139,15 +127,21 @@ func (m *monitor) leave(w *waiter, served bool) {
 
 // run watches the pool while calls wait for it.
 func (m *monitor) run(router Router) {
-	defer m.thaws.Add(1)
 	var open bids
 	defer open.withdraw()
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	m.moves.Store(m.countMoves())
+	m.moves = m.countMoves()
 
-	quiet := 0 // the ticks since the pool has moved
-	alone := 0 // the ticks since a call has waited
+	quiet := 0      // the ticks since the pool has moved
+	alone := 0      // the ticks since a call has waited
+	failed := false // the last tick has failed the waiters
+	hasty := false  // all bids have been open since the last tick, because a relapse is likely
+	if m.expectsRelapse() {
+		open.raise(m, m.bidsWanted(router, maxBids))
+		hasty = open.n > 0
+	}
+
 	for {
 		ticked := false
 		select {
@@ -157,6 +151,11 @@ func (m *monitor) run(router Router) {
 		}
 
 		stalled := open.n > 0 && !m.hasMoved()
+		if failed && (ticked || !stalled) {
+			m.noteRelief(!stalled)
+			failed = false
+		}
+
 		waiters, ended := m.waitersOrEnd(!stalled || alone >= lingerTicks)
 		if ended {
 			return
@@ -173,21 +172,54 @@ func (m *monitor) run(router Router) {
 		wanted := m.bidsWanted(router, open.n)
 		if wanted == 0 || m.hasMoved() {
 			open.withdraw()
-			m.thaws.Add(1)
-			m.moves.Store(m.countMoves())
+			m.moves = m.countMoves()
 			quiet = 0
+			hasty = false
+		} else {
+			quiet++
+		}
+
+		relapses := hasty && m.expectsRelapse() && len(waiters) >= m.poolSize(router)
+		if (quiet >= frozenTicks || relapses) && len(waiters) > 0 {
+			m.fail(waiters, m.poolSize(router))
+			failed = true
+			quiet = 0
+			hasty = false
 			continue
 		}
 
-		quiet++
-		if quiet >= quietTicks {
+		hasty = wanted > 0 && m.expectsRelapse()
+		if hasty {
+			open.raise(m, m.bidsWanted(router, maxBids))
+		} else if quiet >= quietTicks {
 			open.raise(m, wanted)
 		}
-		if quiet >= frozenTicks && len(waiters) > 0 {
-			m.fail(waiters)
-			quiet = 0
-		}
 	}
+}
+
+// noteRelief records whether the failure of the waiters has freed the pool.
+func (m *monitor) noteRelief(freed bool) {
+	mu.Lock()
+	defer mu.Unlock()
+	h := hiddenLimitLocked(m.key)
+	h.relievedAt = time.Time{}
+	if freed {
+		h.relievedAt = time.Now()
+	}
+}
+
+func (m *monitor) expectsRelapse() bool {
+	mu.Lock()
+	defer mu.Unlock()
+	return time.Since(hiddenLimitLocked(m.key).relievedAt) < relapseTime
+}
+
+// poolSize returns the limit of the pool, or 0 if that is unknown.
+func (m *monitor) poolSize(router Router) int {
+	if router != nil {
+		return router.MasterStats().MaxOpenConnections
+	}
+	return Size(m.db)
 }
 
 // waitersOrEnd returns the waiters. If there are none and mayEnd is set, it retires the monitor.
@@ -243,12 +275,12 @@ func (m *monitor) countMoves() uint64 {
 	return n
 }
 
-func (m *monitor) hasMoved() bool { return m.countMoves() != m.moves.Load() }
+func (m *monitor) hasMoved() bool { return m.countMoves() != m.moves }
 
 // fail ends all waiting calls. Ending one would free only its connection, which the next
 // transaction would take.
-func (m *monitor) fail(waiters []*waiter) {
-	err := FrozenError{monitor: m, thaws: m.thaws.Load()}
+func (m *monitor) fail(waiters []*waiter, poolSize int) {
+	err := FrozenError{PoolSize: poolSize}
 	for _, w := range waiters {
 		w.fail(err)
 	}
@@ -339,6 +371,11 @@ func revealed(key any) HiddenPool {
 	mu.Lock()
 	defer mu.Unlock()
 	return hiddenLimitLocked(key).pool
+}
+
+// LacksRoom reports whether db is known to have no connection to give.
+func LacksRoom(db DB) bool {
+	return isFull(handleOf(db)) || (revealed(Key(db)) != nil && !HasRoom(db))
 }
 
 // HasRoom reports whether db is known to have a connection to give.

@@ -128,19 +128,68 @@ func TestSlowStatementOnTheOnlyConnectionGoesOn(t *testing.T) {
 	})
 }
 
-func TestHeldByOthersTellsWhoHasFrozenThePool(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		db, _, _ := quietPool(t, 1)
-		var err error
-		hold(t, db, func() {
-			err = programWrite(t.Context(), db)
-			require.ErrorContains(t, err, "EnqueueTx")
-			require.True(t, connbudget.HeldByOthers(err))
+// nest runs n callers that each make a call while they hold a connection, and returns how long they
+// take.
+func nest(t *testing.T, db *sql.DB, n int) time.Duration {
+	began := time.Now()
+	var all sync.WaitGroup
+	for range n {
+		all.Go(func() {
+			hold(t, db, func() {
+				time.Sleep(10 * time.Millisecond)
+				_ = programWrite(t.Context(), db)
+			})
 		})
-		require.False(t, connbudget.HeldByOthers(err))
+	}
+	all.Wait()
+	return time.Since(began)
+}
+
+func TestRepeatedFreezeEndsSooner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, _, _ := quietPool(t, 10)
+		require.Less(t, nest(t, db, 100), 40*time.Second)
 
 		time.Sleep(time.Minute)
-		require.False(t, connbudget.HeldByOthers(err))
+		require.Less(t, nest(t, db, 10), 3*time.Second)
+
+		time.Sleep(3 * time.Minute)
+		require.Greater(t, nest(t, db, 10), 9*time.Second)
+	})
+}
+
+// failuresBeside makes calls while others hold the whole pool of ten, and returns how many fail.
+func failuresBeside(t *testing.T, db *sql.DB, held time.Duration, calls int) int32 {
+	var all sync.WaitGroup
+	for range 10 {
+		all.Go(func() { hold(t, db, func() { time.Sleep(held) }) })
+	}
+	synctest.Wait()
+
+	var failed atomic.Int32
+	for range calls {
+		all.Go(func() {
+			if programWrite(t.Context(), db) != nil {
+				failed.Add(1)
+			}
+		})
+	}
+	all.Wait()
+	return failed.Load()
+}
+
+func TestCallsWaitInFullUnlessAFreezeMayBeRepeating(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, _, _ := quietPool(t, 10)
+		require.EqualValues(t, 20, failuresBeside(t, db, 15*time.Second, 20))
+		require.Zero(t, failuresBeside(t, db, 7*time.Second, 20), "the failures have not freed the pool")
+
+		nest(t, db, 10)
+		time.Sleep(5 * time.Second)
+		require.Zero(t, failuresBeside(t, db, 7*time.Second, 9), "too few calls wait to hold the pool")
+
+		require.EqualValues(t, 20, failuresBeside(t, db, 7*time.Second, 20))
+		require.Zero(t, failuresBeside(t, db, 7*time.Second, 20), "the suspicion has proved wrong")
 	})
 }
 

@@ -35,9 +35,10 @@ type hiddenLimit struct {
 	running chan struct{} // closed when the measurement in flight ends; nil if there is none
 
 	// These serve the monitors of any *sql.DB, and outlast them.
-	pool     HiddenPool   // see Reveal
-	log      *slog.Logger // see SetLogger
-	loggedAt time.Time
+	pool       HiddenPool   // see Reveal
+	log        *slog.Logger // see SetLogger
+	loggedAt   time.Time
+	relievedAt time.Time // when failed calls last freed the pool
 }
 
 var hidden = map[weak.Pointer[sql.DB]]*hiddenLimit{} // guarded by mu

@@ -32,6 +32,17 @@ const (
 
 type waiterKey struct{}
 
+// A FreezeObserver learns of the calls that fail on a frozen pool, whatever their callers do with
+// the errors.
+type FreezeObserver interface{ ObserveFreeze(*FrozenError) }
+
+type observerKey struct{}
+
+// WithFreezeObserver returns a context whose calls report to o before they return a *FrozenError.
+func WithFreezeObserver(ctx context.Context, o FreezeObserver) context.Context {
+	return context.WithValue(ctx, observerKey{}, o)
+}
+
 // Call runs fn, which makes a call of the program on db. If the pool freezes while fn waits for a
 // connection, Call cancels the context of fn and returns a *FrozenError.
 //
@@ -70,6 +81,9 @@ func watch(ctx context.Context, db DB, fn func(context.Context, *waiter) error) 
 
 	err := fn(ctx, w)
 	if frozen, ok := errors.AsType[*FrozenError](context.Cause(ctx)); ok && err != nil {
+		if observer, ok := ctx.Value(observerKey{}).(FreezeObserver); ok {
+			observer.ObserveFreeze(frozen)
+		}
 		return frozen
 	}
 	return err

@@ -111,7 +111,7 @@ func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *Appen
 		opts = &AppendOptions{}
 	}
 	if err := opts.check(); err != nil {
-		return Object{}, fmt.Errorf("filestore: append %q: %w", key, err)
+		return Object{}, fmt.Errorf("filestore: append %.1024q: %w", key, err)
 	}
 
 	s.appends.Add(1)
@@ -183,7 +183,7 @@ func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (s
 
 	full, err := opts.complete(key)
 	if err != nil {
-		return "", fmt.Errorf("filestore: sign %q: %w", key, err)
+		return "", fmt.Errorf("filestore: sign %.1024q: %w", key, err)
 	}
 
 	if full.Method == "PUT" {
@@ -197,7 +197,7 @@ func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (s
 
 	signer, ok := s.driver.(Signer)
 	if !ok {
-		return "", fmt.Errorf("filestore: sign %q: %w", key, errors.ErrUnsupported)
+		return "", fmt.Errorf("filestore: sign %.1024q: %w", key, errors.ErrUnsupported)
 	}
 
 	unnamed := opts == nil || opts.Filename == ""

@@ -79,7 +79,7 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 		err = fmt.Errorf("%w: the parts have %d bytes, expected %d", ErrCorrupt, size, full.Size)
 	}
 	if err = errors.Join(err, full.check()); err != nil {
-		return Object{}, fmt.Errorf("filestore: join %q: %w", key, err)
+		return Object{}, fmt.Errorf("filestore: join %.1024q: %w", key, err)
 	}
 	full.Size = size
 
@@ -88,7 +88,7 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 		full.ContentDisposition = Disposition(full.Filename, inline)
 	}
 	if full.headers() != [5]string{} && !s.driver.Capabilities().Headers {
-		return Object{}, fmt.Errorf("filestore: join %q: %w: this driver stores no HTTP headers or file name",
+		return Object{}, fmt.Errorf("filestore: join %.1024q: %w: this driver stores no HTTP headers or file name",
 			key, errors.ErrUnsupported)
 	}
 
@@ -97,7 +97,7 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 	}
 	o, err := TryMultipart(s.driver).JoinParts(ctx, key, parts, &full, beforeCommit)
 	if errors.Is(err, errors.ErrUnsupported) { // The storage has not failed.
-		return Object{}, fmt.Errorf("filestore: join %q: %w", key, err)
+		return Object{}, fmt.Errorf("filestore: join %.1024q: %w", key, err)
 	}
 	s.copies.Add(1)
 	return o, s.end("join", key, err)
@@ -116,7 +116,7 @@ func (s *Store) checkParts(parts []Object) (size int64, err error) {
 			return 0, err
 		}
 		if p.Version == "" {
-			return 0, fmt.Errorf("the part %q has no Version: give the result of Put or List", p.Key)
+			return 0, fmt.Errorf("the part %.1024q has no Version: give the result of Put or List", p.Key)
 		}
 
 		// Every part must have the size of the first, except that the last may be smaller.

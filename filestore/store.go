@@ -46,13 +46,13 @@ func (s *Store) begin(ctx context.Context, op, name string) error {
 		return ErrClosed
 	}
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("filestore: %s %q: %w", op, shorten(name), err)
+		return fmt.Errorf("filestore: %s %.1024q: %w", op, shorten(name), err)
 	}
 	if err := s.checkConfined(name); err != nil {
 		return fmt.Errorf("filestore: %s: %w", op, cmp.Or(CheckKey(name), err))
 	}
 	if err := s.checkShared(); err != nil {
-		return fmt.Errorf("filestore: %s %q: %w", op, shorten(name), err)
+		return fmt.Errorf("filestore: %s %.1024q: %w", op, shorten(name), err)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (s *Store) checkShared() error {
 func (s *Store) beginWrite(ctx context.Context, op, name string) error {
 	err := s.begin(ctx, op, name)
 	if err == nil && s.driver.Capabilities().ReadOnly {
-		return fmt.Errorf("filestore: %s %q: %w", op, name, ErrReadOnly)
+		return fmt.Errorf("filestore: %s %.1024q: %w", op, name, ErrReadOnly)
 	}
 	return err
 }
@@ -107,7 +107,7 @@ func (s *Store) end(op, key string, err error) error {
 	if op != "list" {
 		err = wrapInvalidKey(key, err)
 	}
-	return fmt.Errorf("filestore: %s %q: %w", op, key, err)
+	return fmt.Errorf("filestore: %s %.1024q: %w", op, key, err)
 }
 
 // Put atomically stores the content of r under key. It returns when ctx ends, even if r blocks; in
@@ -121,7 +121,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 		opts = &PutOptions{}
 	}
 	if err := opts.check(); err != nil {
-		return Object{}, fmt.Errorf("filestore: put %q: %w: %w", key, fs.ErrInvalid, err)
+		return Object{}, fmt.Errorf("filestore: put %.1024q: %w: %w", key, fs.ErrInvalid, err)
 	}
 
 	if opts.Filename != "" {
@@ -180,7 +180,7 @@ func (s *Store) get(ctx context.Context, key string, opts *GetOptions) (*reader,
 		opts = &GetOptions{}
 	}
 	if opts.Offset < 0 || opts.Length < 0 {
-		return nil, Object{}, fmt.Errorf("filestore: get %q: offset %d, length %d: neither may be negative", key, opts.Offset, opts.Length)
+		return nil, Object{}, fmt.Errorf("filestore: get %.1024q: offset %d, length %d: neither may be negative", key, opts.Offset, opts.Length)
 	}
 	if opts.Length >= math.MaxInt64-opts.Offset { // The end of the range would overflow.
 		opts = &GetOptions{Offset: opts.Offset}

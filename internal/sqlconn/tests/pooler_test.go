@@ -133,7 +133,6 @@ func TestCopyIn(t *testing.T) {
 
 			tx, err := db.BeginTx(timing.Context(t), nil)
 			require.NoError(t, err)
-			//lint:ignore SA1019 newer versions of the driver deprecate the function
 			copying, err := tx.Prepare(pq.CopyIn("t", "id"))
 			require.NoError(t, err)
 			for _, row := range [][]any{{1}, {2}, nil} {

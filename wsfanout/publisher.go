@@ -40,6 +40,10 @@ type publishCall struct {
 	handle home.Handle
 	result PublishResult
 
+	// uncounted is the counter that the call adds to when it ends, unless it proves to be a repeat. It
+	// is nil if the call cannot be one, and has been counted at its start.
+	uncounted *atomic.Uint64
+
 	observe *func(topic string, at Position) // nil unless the message is direct and observed
 	topic   string                           // for observe
 }
@@ -218,7 +222,11 @@ func (pb *publisher) trySubmit(s *shard, m home.Publish, c *publishCall) (window
 	c.shard = s
 	s.waiting[c.handle] = c
 	s.window += c.weight
-	pb.count.published.Add(1)
+	if m.Generated || m.Ephemeral {
+		pb.count.published.Add(1)
+	} else {
+		c.uncounted = &pb.count.published
+	}
 	return nil, nil
 }
 
@@ -256,7 +264,11 @@ func (s *shard) ackLocked(a *home.Ack, count *counters) {
 	switch {
 	case c == nil:
 	case a.Err == nil:
-		count.acked.Add(1)
+		if a.Repeat && c.uncounted != nil {
+			c.uncounted = nil
+		} else {
+			count.acked.Add(1)
+		}
 		s.endLocked(c, PublishResult{Position: Position{Epoch: s.epochText(a.At.Epoch), Offset: a.At.Offset, Copies: a.Copies}})
 	case errors.Is(a.Err, home.ErrNoReplica):
 		s.endLocked(c, PublishResult{Err: ErrNoReplica})
@@ -267,6 +279,11 @@ func (s *shard) ackLocked(a *home.Ack, count *counters) {
 
 // endLocked records the result of a call, frees its share of the window and notifies its waiter.
 func (s *shard) endLocked(c *publishCall, result PublishResult) {
+	if c.uncounted != nil {
+		c.uncounted.Add(1)
+		c.uncounted = nil
+	}
+
 	delete(s.waiting, c.handle)
 	s.window -= c.weight
 	if s.windowOpen != nil && s.window <= shardWindow*3/4 {

@@ -17,9 +17,11 @@ type Stats struct {
 	Topics int // topics with subscribers on this node
 	Users  int // users with connections on this node
 
-	Published  uint64 // messages accepted by Publish, PublishAsync and PublishBatch
+	// Published counts the messages that Publish, PublishAsync and PublishBatch have accepted. One with
+	// an ID counts when its call ends, and not if the ID was a repeat, from any node.
+	Published  uint64
 	Acked      uint64 // of those, acknowledged
-	Publishing int    // of those, in flight
+	Publishing int    // publishes in flight
 	Delivered  uint64 // messages queued for connections
 	Fresh      uint64 // subscriptions that began without a cursor
 	Resumed    uint64 // subscriptions that resumed without a gap

@@ -45,7 +45,7 @@ func metrics(t *prom.Table, s wsfanout.Stats) {
 	t.Gauge("id_bytes", "The part of ring_bytes that publish IDs use.", float64(s.IDBytes))
 
 	t.Counter("evicted_ids_total", "Publish IDs forgotten early for lack of memory. A repeated publish may then appear twice; raise MaxMemory.", float64(s.EvictedIDs))
-	t.Counter("published_total", "Publishes on this node.", float64(s.Published))
+	t.Counter("published_total", "Publishes on this node, without repeated IDs.", float64(s.Published))
 	t.Counter("acknowledged_total", "Publishes on this node that were acknowledged.", float64(s.Acked))
 	t.Counter("delivered_total", "Messages queued for connections.", float64(s.Delivered))
 	t.Counter("gaps_total", "Gaps reported to subscribers. They are expected after a network partition and for slow or long-absent clients.", float64(s.Gaps))

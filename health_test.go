@@ -23,11 +23,8 @@ type checkedPart struct {
 func (p checkedPart) Role() string                    { return p.role }
 func (p checkedPart) Check(ctx context.Context) error { return p.check(ctx) }
 
-func probe(h http.Handler, path string, header ...string) (int, string) {
+func probe(h http.Handler, path string) (int, string) {
 	w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "http://localhost"+path, nil)
-	if len(header) > 0 {
-		r.Header.Set(header[0], header[1])
-	}
 	h.ServeHTTP(w, r)
 	return w.Code, w.Body.String()
 }
@@ -40,25 +37,25 @@ func TestHealthReportsTheChecksOfTheParts(t *testing.T) {
 			checkedPart{"jobs", func(context.Context) error { return jobsErr }},
 			func(context.Context) error { return nil }, (*checkedPart)(nil),
 		})
-		want := func(code int, body, path string, header ...string) {
+		want := func(code int, body, path string) {
 			t.Helper()
-			gotCode, gotBody := probe(h, path, header...)
+			gotCode, gotBody := probe(h, path)
 			require.Equal(t, body, gotBody)
 			require.Equal(t, code, gotCode)
 		}
 		want(200, "ok\n", "/readyz")
 		jobsErr = errors.New("stuck")
 		want(200, "ok\n", "/readyz")
-		want(200, "database: ok\njobs: stuck\n", "/internal/healthz?verbose")
+		want(200, "database: ok\njobs: failed\n", "/internal/healthz?verbose")
 		databaseErr = errors.New("db1 is down")
-		want(503, "database: db1 is down\n", "/readyz")
-		want(503, "database: failed\n", "/readyz", "X-Forwarded-For", "192.0.2.1")
+		want(503, "database: failed\n", "/readyz")
 		want(200, "ok\n", "/livez")
 	})
 }
 
 func TestProbeDoesNotWaitForACheckThatIgnoresItsContext(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		log := captureDefaultLog(t)
 		var hang atomic.Bool
 		var hanging atomic.Int32
 		h := nines.Health([]any{checkedPart{"database", func(context.Context) error {
@@ -80,7 +77,8 @@ func TestProbeDoesNotWaitForACheckThatIgnoresItsContext(t *testing.T) {
 		hang.Store(true)
 		code, body := probeFor(5 * time.Minute)
 		require.Equal(t, 503, code)
-		require.Contains(t, body, "has not returned")
+		require.Equal(t, "database: failed\n", body)
+		require.Contains(t, log.String(), "has not returned")
 		require.Less(t, hanging.Load(), int32(20), "runs that hang must not pile up")
 		hang.Store(false)
 		code, _ = probeFor(time.Minute)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/nines-go/nines/cluster/console"
-	"github.com/nines-go/nines/internal/proxycheck"
+	"github.com/nines-go/nines/internal/readiness"
 )
 
 // A deferredHandler stands in for a handler that needs the complete list of parts.
@@ -47,10 +47,10 @@ func (a *App) Console(cfg console.Config) http.Handler {
 
 // Health returns the handler of /livez, /readyz and /healthz, which may be mounted at any prefix;
 // see [console.Handler.Health]. Unless the program has called Health, Serve answers /livez and
-// /readyz itself.
+// /readyz itself, for the methods GET, HEAD and OPTIONS.
 //
-// Only direct requests from this machine see the messages of failed checks. To change that, pass
-// AuthorizeHealth to [App.Console].
+// The log has the reasons of failed checks. Responses show them only to requests that the
+// configuration of [App.Console] admits.
 func (a *App) Health() http.Handler {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -67,9 +67,6 @@ func (a *App) createHandlers(parts []any) error {
 	if cfg.AllowActions {
 		cfg.Parts = append(cfg.Parts, drainer{a})
 	}
-	if cfg.AuthorizeHealth == nil {
-		cfg.AuthorizeHealth = proxycheck.Local
-	}
 
 	page, err := console.New(cfg)
 	if err == nil {
@@ -85,7 +82,7 @@ func (a *App) withProbes(next http.Handler) http.Handler {
 		next = http.DefaultServeMux
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/readyz" || r.URL.Path == "/livez" {
+		if (r.URL.Path == "/readyz" || r.URL.Path == "/livez") && readiness.IsProbeMethod(r.Method) {
 			a.probes.ServeHTTP(w, r)
 		} else {
 			next.ServeHTTP(w, r)

@@ -27,8 +27,8 @@ func TestServeReturnsUncheckedErrors(t *testing.T) {
 	app.Every("fast", time.Millisecond, nothing)
 	app.Cron("odd", "at noon", nothing)
 	page := app.Console(console.Config{})
-	app.Console(console.Config{Authorize: console.Local})
-	app.Console(console.Config{Authorize: console.Local})
+	app.Console(console.Config{Authorize: console.RequireToken("secret")})
+	app.Console(console.Config{Authorize: console.RequireToken("secret")})
 	err := app.Serve(timing.Context(t), nil)
 	for _, want := range []string{`"fast"`, `"odd"`, "Config.Authorize is nil", "called before"} {
 		require.ErrorContains(t, err, want)
@@ -80,7 +80,7 @@ func TestProbes(t *testing.T) {
 		local, r := httptest.NewRecorder(), httptest.NewRequest("GET", "http://localhost/readyz", nil)
 		r.RemoteAddr = "127.0.0.1:1234"
 		p.ServeHTTP(local, r)
-		require.Contains(t, local.Body.String(), "host db7 is down")
+		require.Contains(t, local.Body.String(), "search: failed")
 	})
 }
 

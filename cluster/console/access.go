@@ -1,7 +1,6 @@
 package console
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,12 +9,6 @@ import (
 	"strings"
 	"time"
 )
-
-// authorize runs one of the program's access checks. It passes on this Handler's warning, in case
-// the check calls Local.
-func (h *Handler) authorize(check func(*http.Request) error, r *http.Request) error {
-	return check(r.WithContext(context.WithValue(r.Context(), localWarningKey{}, h.warnLocal)))
-}
 
 // challenge is not Basic, for which a browser would open its own dialog before the page could read
 // a sign-in link.
@@ -78,7 +71,7 @@ func (h *Handler) serveSignIn(w http.ResponseWriter, r *http.Request) {
 
 	withToken := r.Clone(r.Context())
 	withToken.Header.Set("Authorization", "Bearer "+body.Token)
-	if err := h.authorize(h.cfg.Authorize, withToken); err != nil {
+	if err := h.cfg.Authorize(withToken); err != nil {
 		refuse(w, err)
 		return
 	}

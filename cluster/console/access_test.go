@@ -22,9 +22,19 @@ import (
 
 const token = "a token+with/odd=chäräcters%#&€"
 
+func admitAll(*http.Request) error { return nil }
+
+// newConsole is console.New, and admits every request unless cfg has its own check.
+func newConsole(cfg console.Config) (*console.Handler, error) {
+	if cfg.Authorize == nil {
+		cfg.Authorize = admitAll
+	}
+	return console.New(cfg)
+}
+
 func handler(t *testing.T, cfg console.Config) *console.Handler {
 	cfg.Node, cfg.AllowActions = single(t), true
-	h, err := console.New(cfg)
+	h, err := newConsole(cfg)
 	require.NoError(t, err)
 	stretch.Timeouts(h)
 	return h
@@ -135,50 +145,26 @@ func TestTokenRefusesCrossOriginRequests(t *testing.T) {
 	}
 }
 
-func TestLocalRefusesProxies(t *testing.T) {
-	for name := range strings.FieldsSeq("Via X-Forwarded-Proto X-Forwarded-Host X_Forwarded_For X-Real-IP X-Original-URI CF-Connecting-IP X-Envoy-Internal") {
-		for _, value := range []string{"", "127.0.0.1"} {
-			require.ErrorContains(t, console.Local(localRequest("GET", "", "", name, value)), "proxy", name)
-		}
-	}
-	require.Error(t, console.Local(localRequest("POST", "", "", "Origin", "http://app.example.com")))
-	r := localRequest("GET", "", "", "Connection", "close", "X-Realm", "a", "Origin", "http://[::1]:8080")
-	require.NoError(t, console.Local(r))
-	r.Proto, r.ProtoMinor = "HTTP/1.0", 0
-	require.ErrorContains(t, console.Local(r), "HTTP/1.0")
-}
-
-func TestRelyingOnLocalWarnsOnce(t *testing.T) {
-	for name, c := range map[string]struct {
-		authorize func(*http.Request) error
-		warnings  int
-	}{
-		"default": {nil, 1},
-		"wrapped": {func(r *http.Request) error { return console.Local(r) }, 1},
-		"token":   {console.RequireToken(token), 0},
-	} {
-		var log bytes.Buffer
-		h := handler(t, console.Config{Authorize: c.authorize, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		for range 2 {
-			require.Equal(t, http.StatusOK, send(h, "GET", "", "", "Authorization", "Bearer "+token).Code)
-		}
-		require.Equal(t, c.warnings, strings.Count(log.String(), "level=WARN"), name)
-	}
-}
-
 func TestHealthHidesMessagesFromUnauthorizedClients(t *testing.T) {
-	cards := []console.Card{{Name: "database", Check: func(context.Context) error { return errors.New("db1 is down") }}}
-	byDefault := handler(t, console.Config{Cards: cards}).Health()
-	guarded := handler(t, console.Config{Cards: cards, AuthorizeHealth: console.RequireToken(token)}).Health()
-	for _, name := range []string{"readyz", "healthz?verbose"} {
+	cards := []console.Card{{Name: "database", Check: func(context.Context) error { return errors.New("hunter2 is wrong") }}}
+	var log bytes.Buffer
+	byDefault := handler(t, console.Config{
+		Cards: cards, Authorize: console.RequireToken(token), Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		Secrets: func() []string { return []string{"hunter2"} },
+	}).Health()
+	guarded := handler(t, console.Config{Cards: cards, Authorize: admitAll, AuthorizeHealth: console.RequireToken(token)}).Health()
+	panics := handler(t, console.Config{Cards: cards, Logger: quiet, Authorize: func(*http.Request) error { panic("no user") }}).Health()
+	for _, name := range []string{"healthz?verbose", "readyz"} {
 		for w, want := range map[*httptest.ResponseRecorder]string{
-			send(byDefault, "GET", name, ""):                              "db1 is down",
-			send(byDefault, "GET", name, "", "Via", "1.1 proxy"):          "failed",
-			send(guarded, "GET", name, ""):                                "failed",
-			send(guarded, "GET", name, "", "Authorization", basic(token)): "db1 is down",
+			send(byDefault, "GET", name, ""):                                "failed",
+			send(byDefault, "GET", name, "", "Authorization", basic(token)): "(secret) is wrong",
+			send(guarded, "GET", name, ""):                                  "failed",
+			send(guarded, "GET", name, "", "Authorization", basic(token)):   "hunter2 is wrong",
+			send(panics, "GET", name, ""):                                   "failed",
 		} {
 			require.Equal(t, http.StatusServiceUnavailable, w.Code)
 			require.Contains(t, w.Body.String(), "database: "+want+"\n")
 		}
 	}
+	require.Contains(t, log.String(), `check=database error="(secret) is wrong"`)
 }

@@ -34,7 +34,7 @@ func BenchmarkJobBrowser(b *testing.B) {
 			}
 			must(db.ExecContext(ctx, `UPDATE nines_jobs SET state=3, outcome='succeeded', done_us=created_us`))
 			node := single(b)
-			h := must(console.New(console.Config{Parts: []any{node, work}, Logger: quiet}))
+			h := must(newConsole(console.Config{Parts: []any{node, work}, Logger: quiet}))
 			rows := 1000
 			for _, size := range []int{1000, 1_000_000} {
 				for ; rows < size; rows *= 2 {

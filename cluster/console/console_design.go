@@ -23,7 +23,6 @@ package console
 //
 //	access.go     refusals, the check of the origin, and the routes for signing in
 //	token.go      RequireToken and its session cookies
-//	local.go      Local
 //	protect.go    Config.ProtectData
 //	redact.go     the removal of secrets from text and JSON
 //

@@ -64,7 +64,7 @@ func run(t testing.TB, n *cluster.Node) *cluster.Node {
 
 // serve serves a console with stretched timeouts on a loopback port.
 func serve(t *testing.T, cfg console.Config) *httptest.Server {
-	h := must(console.New(cfg))
+	h := must(newConsole(cfg))
 	stretch.Timeouts(h)
 	s := httptest.NewServer(mount(h))
 	t.Cleanup(s.Close)
@@ -211,24 +211,7 @@ func TestAnyPrefix(t *testing.T) {
 	require.Regexp(t, `^([a-z-]+ '(none|self)'(; |$))+$`, res.Header.Get("Content-Security-Policy"), "its own files, or nothing")
 }
 
-func TestOnlyThisMachineWithoutAuthorize(t *testing.T) {
-	s := serve(t, console.Config{Node: single(t)})
-	for _, c := range []struct {
-		header []string
-		want   int
-	}{
-		{nil, http.StatusOK},
-		{[]string{"X-Forwarded-For", "127.0.0.1"}, http.StatusForbidden},
-		{[]string{"Host", "localhost:8080"}, http.StatusOK},
-		{[]string{"X-Forwarded-For", "203.0.113.9"}, http.StatusForbidden},
-		{[]string{"X-Forwarded-For", "127.0.0.1, 203.0.113.9"}, http.StatusForbidden},
-		{[]string{"X-Real-Ip", "203.0.113.9"}, http.StatusForbidden},
-		{[]string{"Forwarded", "for=127.0.0.1"}, http.StatusForbidden},
-		{[]string{"Host", "evil.example"}, http.StatusForbidden},
-	} {
-		code, _ := get(t, s.URL+"/ha/status.json", c.header...)
-		require.Equal(t, c.want, code, "%v", c.header)
-	}
+func TestAuthorizeCanRefuse(t *testing.T) {
 	denied := serve(t, console.Config{Node: single(t), Authorize: func(*http.Request) error { return errors.New("not you") }})
 	code, body := get(t, denied.URL+"/ha/status.json")
 	require.Equal(t, http.StatusForbidden, code)
@@ -314,6 +297,7 @@ func TestActions(t *testing.T) {
 func TestNewReportsAllConfigErrors(t *testing.T) {
 	_, err := console.New(console.Config{Cards: []console.Card{{}, {Name: "x", Actions: []console.Action{{Name: "y"}}}}})
 	require.ErrorContains(t, err, "Config.Node is nil")
+	require.ErrorContains(t, err, "Config.Authorize is nil")
 	require.ErrorContains(t, err, "Cards[0]")
 	require.ErrorContains(t, err, "Cards[1].Actions[0]")
 }

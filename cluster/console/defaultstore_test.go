@@ -16,7 +16,7 @@ func TestDefaultStoreInBrowser(t *testing.T) {
 	browse := browser(t)
 	c := hatest.Start(t, 2, func(ctx context.Context, app *ha.App) (http.Handler, error) {
 		_, err := app.Files(ctx, nil)
-		return app.Console(console.Config{Authorize: console.Local}), err
+		return app.Console(console.Config{Authorize: admitAll}), err
 	}, nil)
 	browse("defaultstore.mjs", "URL="+c.Nodes[0].URL+"/ha/")
 }

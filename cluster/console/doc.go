@@ -60,8 +60,7 @@
 //
 // # Not guaranteed
 //
-// Without Authorize the console may be public, because [Local] cannot recognise every proxy. A
-// secret with no recognisable form is shown unless Config.Secrets lists it. An action whose
+// A secret with no recognisable form is shown unless Config.Secrets lists it. An action whose
 // response timed out may have run. The log identifies addresses, not people.
 //
 // # Failures

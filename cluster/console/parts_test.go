@@ -180,7 +180,7 @@ func TestReadinessOfParts(t *testing.T) {
 		"database": false, "sockets": false, "files": false, "own": false, "leader": true, "jobs": true, "storage": true,
 	} {
 		var fault error
-		h := must(console.New(console.Config{Parts: []any{component{role, &fault}, node}, Logger: quiet}))
+		h := must(newConsole(console.Config{Parts: []any{component{role, &fault}, node}, Logger: quiet}))
 		require.NoError(t, h.Ready(t.Context()), role)
 		fault = errors.New("down")
 		require.Equal(t, ready, h.Ready(t.Context()) == nil, role)

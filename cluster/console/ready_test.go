@@ -39,7 +39,7 @@ func TestNodeIsUnreadyOnlyIfAnotherWouldServeBetter(t *testing.T) {
 					return errors.New("down")
 				}}
 			}
-			h, err := console.New(console.Config{Node: n, Logger: slog.New(slog.DiscardHandler), Cards: []console.Card{
+			h, err := newConsole(console.Config{Node: n, Logger: slog.New(slog.DiscardHandler), Cards: []console.Card{
 				card("db"), card("hang"),
 				card("switch").WithReadiness(console.Required), card("jobs").WithReadiness(console.Advisory),
 			}})
@@ -107,7 +107,7 @@ func TestNewNodeIsNotBetterAtOnce(t *testing.T) {
 		start := func(host string, check func(context.Context) error) *console.Handler {
 			n, err := cluster.New(net.Config(host))
 			require.NoError(t, err)
-			h, err := console.New(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
+			h, err := newConsole(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
 			require.NoError(t, err)
 			wg.Go(func() { _ = n.Run(t.Context()) })
 			require.NoError(t, n.WaitReady(t.Context()))
@@ -155,7 +155,7 @@ func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
 					}
 					n, err := cluster.New(cfg)
 					require.NoError(t, err)
-					h, err := console.New(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
+					h, err := newConsole(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
 					require.NoError(t, err)
 					wg.Go(func() { _ = n.Run(ctx) })
 					require.Eventually(t, func() bool { return h.Ready(ctx) == nil }, time.Minute, 100*time.Millisecond)

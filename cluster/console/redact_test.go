@@ -61,7 +61,7 @@ func bundler(t *testing.T, change func(c *cluster.Config, p *console.Config)) *c
 	n, err := cluster.New(cfg)
 	require.NoError(t, err)
 	p.Node = n
-	h, err := console.New(p)
+	h, err := newConsole(p)
 	require.NoError(t, err)
 	return h
 }

@@ -25,7 +25,7 @@ import (
 
 // call serves a local request without a socket. A request with a body is a POST.
 func call(t *testing.T, cfg console.Config, path, body string) string {
-	h, err := console.New(cfg)
+	h, err := newConsole(cfg)
 	require.NoError(t, err)
 	if cfg.Node.Addr() == "" { // a Single node, in real time
 		stretch.Timeouts(h)
@@ -103,12 +103,6 @@ func TestListedSecretIsRedactedEverywhere(t *testing.T) {
 	}
 }
 
-func TestAnotherMachineIsNotLocal(t *testing.T) {
-	r := httptest.NewRequest(http.MethodGet, "http://localhost/", nil)
-	r.RemoteAddr = "203.0.113.9:4711"
-	require.ErrorContains(t, console.Local(r), r.RemoteAddr)
-}
-
 // simulated runs test in simulated time, with a network for its nodes.
 func simulated(t *testing.T, test func(t *testing.T, net *clustertest.Network)) {
 	bubble.Test(t, func(t *testing.T) {
@@ -142,7 +136,7 @@ func (m *memoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // serveInMemory is serve for simulated time. The result has only a URL, for http.DefaultClient.
 func serveInMemory(t *testing.T, cfg console.Config) *httptest.Server {
 	host := fmt.Sprint("localhost:", memory.lastID.Add(1))
-	memory.handlers.Store(host, mount(must(console.New(cfg))))
+	memory.handlers.Store(host, mount(must(newConsole(cfg))))
 	t.Cleanup(func() { memory.handlers.Delete(host) })
 	return &httptest.Server{URL: "http://" + host}
 }

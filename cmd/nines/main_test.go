@@ -271,9 +271,11 @@ func TestWrongURLOrTokenGetsOneLine(t *testing.T) {
 	}
 }
 
+func admitAll(*http.Request) error { return nil }
+
 func TestDrainWithoutLinks(t *testing.T) {
 	node := hatest.Start(t, 1, func(_ context.Context, app *ha.App) (http.Handler, error) {
-		return app.Console(console.Config{Authorize: console.Local, AllowActions: true}), nil
+		return app.Console(console.Config{Authorize: admitAll, AllowActions: true}), nil
 	}, &hatest.Options{App: &ha.Options{NoLinks: true}}).Nodes[0]
 	require.Contains(t, expect(t, 1, "wait", "-url", node.URL, "-expect", "2"), "-expect 1 and its own -url")
 	expect(t, 0, "wait", "-url", node.URL, "-expect", "1", "node0")
@@ -284,7 +286,7 @@ func TestDrainWithoutLinks(t *testing.T) {
 func TestDrainBesideTheProgramsOwn(t *testing.T) {
 	own := console.Card{Name: "process", Actions: []console.Action{{Name: "drain", Run: func(context.Context, string) error { return nil }}}}
 	node := hatest.Start(t, 2, func(_ context.Context, app *ha.App) (http.Handler, error) {
-		return app.Console(console.Config{Authorize: console.Local, AllowActions: true, Cards: []console.Card{own}}), nil
+		return app.Console(console.Config{Authorize: admitAll, AllowActions: true, Cards: []console.Card{own}}), nil
 	}, nil).Nodes[0]
 	expect(t, 0, "drain", "-url", node.URL, "node0")
 	require.True(t, node.App().Node().Self().Draining)

@@ -93,13 +93,11 @@ func main() {
 	// nines.Run runs and closes the parts. The console gives them cards and readiness checks.
 	parts := []any{conf, db, store, node, leader, hub, runner, proof, app}
 	addr := cmp.Or(set.Listen, ":8080")
-	access := console.RequireToken(consoleToken(set.Token, addr))
 	page := must(console.New(console.Config{
-		Parts:           parts,
-		Logs:            logs,
-		AllowActions:    true,
-		Authorize:       access,
-		AuthorizeHealth: access,
+		Parts:        parts,
+		Logs:         logs,
+		AllowActions: true,
+		Authorize:    console.RequireToken(consoleToken(set.Token, addr)),
 	}))
 
 	http.Handle("/ws", hub)

@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/readiness"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
@@ -160,8 +161,7 @@ func (p *process) checkReady(ctx context.Context) error {
 	}
 
 	w := httptest.NewRecorder()
-	r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/readyz", nil)
-	r.RemoteAddr = "127.0.0.1:1"
+	r := httptest.NewRequestWithContext(readiness.InProcess(ctx), "GET", "/readyz", nil)
 	p.app.Health().ServeHTTP(w, r)
 	if w.Code != http.StatusOK {
 		return fmt.Errorf("%s is not ready: %s", p.name, w.Body)

@@ -85,7 +85,7 @@ func TestOwnCheckOfAPoolMakesASingleNodeUnready(t *testing.T) {
 		require.NoError(t, err)
 		go node.Run(t.Context())
 		var failure error
-		page, err := console.New(console.Config{Node: node, Logger: slog.New(slog.DiscardHandler), Cards: []console.Card{
+		page, err := console.New(console.Config{Node: node, Authorize: console.RequireToken("secret"), Logger: slog.New(slog.DiscardHandler), Cards: []console.Card{
 			{Name: "database pool", Check: func(context.Context) error { return failure }},
 		}})
 		require.NoError(t, err)

@@ -1,6 +1,7 @@
 package readiness
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"path"
@@ -10,11 +11,32 @@ import (
 type Handler struct {
 	Monitor *Monitor
 	// Describe returns the function that turns an error's message into the text for this request,
-	// or nil if the request may not see messages.
+	// or nil if the request may not see messages. If Describe is nil, no request sees them.
 	Describe func(*http.Request) func(string) string
 }
 
+type inProcessKey struct{}
+
+// InProcess marks the context of a request that the process makes up itself, as a test kit does.
+func InProcess(ctx context.Context) context.Context {
+	return context.WithValue(ctx, inProcessKey{}, true)
+}
+
+// IsInProcess reports whether the context of r comes from InProcess. No client can cause that.
+func IsInProcess(r *http.Request) bool { return r.Context().Value(inProcessKey{}) != nil }
+
+// IsProbeMethod reports whether probes use the method. OPTIONS is the default of haproxy.
+func IsProbeMethod(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+}
+
 func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !IsProbeMethod(r.Method) {
+		w.Header().Set("Allow", "GET, HEAD, OPTIONS")
+		http.Error(w, "a health probe must use GET, HEAD or OPTIONS", http.StatusMethodNotAllowed)
+		return
+	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	switch path.Base(r.URL.Path) {
@@ -46,7 +68,10 @@ func (h Handler) serveReady(w http.ResponseWriter, r *http.Request, verbose bool
 		return
 	}
 
-	describe := h.Describe(r)
+	var describe func(string) string
+	if h.Describe != nil {
+		describe = h.Describe(r)
+	}
 	for _, result := range results {
 		text := "warning"
 		switch {

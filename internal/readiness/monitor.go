@@ -99,14 +99,19 @@ type Node interface {
 // A Monitor holds the checks of one node. It has no goroutines except for checks in flight, and is
 // safe for concurrent use.
 type Monitor struct {
+	// Redact is applied to the messages that are logged. It may be replaced before the first probe.
+	Redact func(string) string
+
 	node    Node            // may be nil
 	arbiter serving.Arbiter // nil without a node
 	checks  []*runner
+	log     failureLog
 }
 
 // NewMonitor returns a Monitor and makes its checks a part of the report of node, which may be nil.
 func NewMonitor(node Node, checks []Check, log *slog.Logger) *Monitor {
-	m := &Monitor{node: node, arbiter: serving.Of(node)}
+	m := &Monitor{node: node, arbiter: serving.Of(node), log: failureLog{log: log}}
+	m.Redact = func(message string) string { return message }
 	for _, c := range checks {
 		if c.Effect == amongPeers {
 			c.Effect = Compared
@@ -161,13 +166,19 @@ func (m *Monitor) run(ctx context.Context, wait time.Duration, all bool) (result
 	if m.node != nil {
 		results = append(results, Result{"cluster", m.node.Check(ctx)})
 		ready = !results[0].Failed()
+		m.log.record(ctx, results[0], true, m.Redact) // The node logs its own warnings.
 	}
+
+	// Parts fail their checks in every shutdown, which makes the node or the server drain first.
+	expected := !ready || inflight.Draining(ctx)
 
 	compare := false
 	for _, c := range m.checks {
 		s := c.state()
 		if s.effect == Advisory && !all {
 			s.err = nil
+		} else {
+			m.log.record(ctx, Result{c.Name, s.err}, expected, m.Redact)
 		}
 		results = append(results, Result{c.Name, s.err})
 		if !health.Ready(s.err) {

@@ -53,7 +53,8 @@ func (p *program) addHealth(context.Context) {
 	p.eachInterval(p.monitor("health", func(ctx context.Context, r *record) error {
 		// The worker has no server, so the handler is called directly.
 		request := httptest.NewRequestWithContext(ctx, "GET", "http://127.0.0.1/healthz?verbose", nil)
-		request.RemoteAddr = "127.0.0.1:1"
+		request.Header.Set("Authorization", "Bearer "+p.token)
+		request.RemoteAddr = "127.0.0.1:1" // Release 0.1.7 shows the messages to this address.
 		response := httptest.NewRecorder()
 		health.ServeHTTP(response, request)
 		for _, line := range checkLine.FindAllStringSubmatch(response.Body.String(), -1) {

@@ -17,7 +17,9 @@ import (
 
 // sockets is how many a server has, as it says itself; -1 when it does not.
 func (p *process) sockets() int {
-	res, err := http.Get(p.url + "/admin/ha/status.json")
+	req, _ := http.NewRequest(http.MethodGet, p.url+"/admin/ha/status.json", nil)
+	req.Header.Set("Authorization", "Bearer "+adminToken)
+	res, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return -1
 	}

@@ -234,7 +234,7 @@ func TestThreeServers(t *testing.T) {
 	}
 	alive := func(n int) func() bool {
 		return func() bool {
-			code, out, _ := run(t, nil, "status", "-json", "-url", servers[1].url, "-expect", fmt.Sprint(n))
+			code, out, _ := run(t, nil, "status", "-token", adminToken, "-json", "-url", servers[1].url, "-expect", fmt.Sprint(n))
 			var doc struct {
 				Nodes []struct {
 					State string
@@ -262,13 +262,13 @@ func TestThreeServers(t *testing.T) {
 	var code int
 	var out, stderr string
 	timing.Poll(long, func() bool { // The other parts may become healthy after the hubs.
-		code, out, stderr = run(t, nil, "status", "-url", servers[0].url, "-expect", "3")
+		code, out, stderr = run(t, nil, "status", "-token", adminToken, "-url", servers[0].url, "-expect", "3")
 		return code == 0 && strings.Contains(out, "leader")
 	})
 	require.Equal(t, 0, code, "%s%s", out, stderr)
 	require.Contains(t, out, "leader")
 	require.Contains(t, out, "node3")
-	code, _, _ = run(t, nil, "status", "-url", strings.TrimPrefix(servers[0].url, "http://"), "-expect", "4")
+	code, _, _ = run(t, nil, "status", "-token", adminToken, "-url", strings.TrimPrefix(servers[0].url, "http://"), "-expect", "4")
 	require.Equal(t, 2, code)
 
 	operate(t, servers)

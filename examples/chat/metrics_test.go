@@ -28,7 +28,10 @@ func program(t *testing.T, name string) string {
 
 func TestAlertsFireForTheirFaultAlone(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{"check", "config", "deploy/prometheus.yaml"}, {"test", "rules", "deploy/testdata/alerts.yaml"}} {
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(dir, os.DirFS("deploy")))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "chat-token"), []byte(adminToken), 0o600))
+	for _, args := range [][]string{{"check", "config", filepath.Join(dir, "prometheus.yaml")}, {"test", "rules", "deploy/testdata/alerts.yaml"}} {
 		out, err := exec.Command(program(t, "promtool"), args...).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 	}
@@ -61,6 +64,7 @@ func startPrometheus(t *testing.T, servers ...*process) *prometheus {
 		require.Contains(t, shipped, old)
 		shipped = strings.Replace(shipped, old, new, 1)
 	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "chat-token"), []byte(adminToken+"\n"), 0o600))
 	config := filepath.Join(dir, "prometheus.yaml")
 	require.NoError(t, os.WriteFile(config, []byte(shipped), 0o600))
 	addr := freeAddr(t)
@@ -132,7 +136,7 @@ func TestDashboardAndAlertsHaveFigures(t *testing.T) {
 		}
 		servers = append(servers, serve(t, dir, fmt.Sprint("node", i+1), cfg))
 	}
-	notThroughAProxy(t, servers[0])
+	metricsNeedTheToken(t, servers[0])
 	p := startPrometheus(t, servers...)
 	p.has(`sum(up{job="chat"}) == 2`)
 	p.has(`nines_cluster_level{level="red"}`)
@@ -183,14 +187,10 @@ func TestDashboardAndAlertsHaveFigures(t *testing.T) {
 	require.NotEmpty(t, seen)
 }
 
-// notThroughAProxy requests metrics as a proxy would.
-func notThroughAProxy(t *testing.T, server *process) {
+func metricsNeedTheToken(t *testing.T, server *process) {
 	t.Helper()
-	req, err := http.NewRequest("GET", server.url+"/metrics", nil)
-	require.NoError(t, err)
-	req.Header.Set("X-Forwarded-For", "192.0.2.1")
-	res, err := http.DefaultClient.Do(req)
+	res, err := http.Get(server.url + "/metrics")
 	require.NoError(t, err)
 	res.Body.Close()
-	require.Equal(t, http.StatusNotFound, res.StatusCode)
+	require.Equal(t, http.StatusUnauthorized, res.StatusCode)
 }

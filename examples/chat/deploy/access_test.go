@@ -20,8 +20,7 @@ func request(t *testing.T, url, host, token string) *http.Response {
 	return res
 }
 
-// The token protects logs and settings behind every proxy on the same host. The status is also
-// closed behind those that can be recognised; the comment of console.Local lists the others.
+// The token protects the console behind every proxy on the same host.
 func TestConsoleBehindASameHostProxy(t *testing.T) {
 	t.Parallel()
 	program(t, "nginx")
@@ -35,17 +34,15 @@ func TestConsoleBehindASameHostProxy(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, addr, host string
-		status           int
 	}{
-		{"nginx, HTTP/1.0", nginx("proxy_http_version 1.0;"), "localhost", http.StatusUnauthorized},
-		{"nginx, HTTP/1.1", nginx("proxy_http_version 1.1;"), "chat.test", http.StatusOK},
-		{"haproxy, public name", haproxy(""), "chat.test", http.StatusUnauthorized},
-		{"haproxy, local name", haproxy(""), "localhost", http.StatusOK},
-		{"haproxy, forwardfor", haproxy("option forwardfor"), "localhost", http.StatusUnauthorized},
+		{"nginx, HTTP/1.0", nginx("proxy_http_version 1.0;"), "localhost"},
+		{"nginx, HTTP/1.1", nginx("proxy_http_version 1.1;"), "chat.test"},
+		{"haproxy, public name", haproxy(""), "chat.test"},
+		{"haproxy, local name", haproxy(""), "localhost"},
+		{"haproxy, forwardfor", haproxy("option forwardfor"), "localhost"},
 	} {
 		at := "http://" + c.addr + "/admin/ha/"
-		require.Equal(t, c.status, request(t, at+"status.json", c.host, "").StatusCode, c.name)
-		for _, name := range []string{"logs.json", "settings.json"} {
+		for _, name := range []string{"status.json", "logs.json", "settings.json"} {
 			require.Equal(t, http.StatusUnauthorized, request(t, at+name, c.host, "").StatusCode, c.name)
 			require.Equal(t, http.StatusOK, request(t, at+name, c.host, token).StatusCode, c.name)
 		}

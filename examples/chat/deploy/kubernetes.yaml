@@ -2,7 +2,8 @@
 # kubectl apply -f kubernetes.yaml
 # The pods meet the "restricted" Pod Security level. An API server admits this file in the tests; no pod has been run.
 # Sign in to the console at /admin/ha/ with NINES_SERVICESETTINGS_ADMINTOKEN.
-# An Ingress in front of the Service "chat" must add X-Forwarded-For, which keeps /metrics private. If it does
+# Prometheus must send it as a bearer token; see prometheus.yaml.
+# An Ingress in front of the Service "chat" must add X-Forwarded-For. If it does
 # not pass Host with its port, set NINES_SERVICESETTINGS_SITEURL to the public URL. It must also see the
 # visitors' own addresses, which can take externalTrafficPolicy: Local on its Service.
 apiVersion: v1

@@ -191,7 +191,7 @@ func (c *demoCluster) configure(n int) error {
 		if err := os.WriteFile(config, text, 0o600); err != nil {
 			return err
 		}
-		c.nodes = append(c.nodes, &process{name: name, config: config, log: log, addr: addr})
+		c.nodes = append(c.nodes, &process{name: name, config: config, log: log, addr: addr, token: c.token})
 	}
 	return nil
 }

@@ -26,6 +26,7 @@ type process struct {
 	config string // path of its configuration
 	addr   string // host:port of its HTTP listener
 	log    string // path of its log
+	token  string // its AdminToken
 
 	mu          sync.Mutex
 	cmd         *exec.Cmd
@@ -271,6 +272,7 @@ func (p *process) queryState(ctx context.Context, topics ...string) (state, erro
 	if err != nil {
 		return state{}, err
 	}
+	req.Header.Set("Authorization", "Bearer "+p.token)
 
 	res, err := stateClient.Do(req)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -23,6 +24,8 @@ const (
 	operatorToken = "the token of the operators"
 	withToken     = "Authorization: Bearer " + operatorToken
 )
+
+var operatorRoute = regexp.MustCompile(`^/(admin/ha/|demo/state|healthz)`)
 
 // raw sends a request line and headers as they are, which http.Client cannot do for HTTP/1.0. Of an
 // event stream it returns the first line.
@@ -58,6 +61,7 @@ func (s *running) expect(code int, line string, headers ...string) string {
 func (s *running) press(card, action, arg string) {
 	s.t.Helper()
 	p := newPerson(s.t, s.url)
+	p.visitor = true
 	p.must(http.StatusOK, "POST", "/admin/ha/session", map[string]string{"token": operatorToken}, nil)
 	p.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": card, "action": action, "arg": arg}, nil)
 }
@@ -75,16 +79,15 @@ func TestAccessWithAnAdminToken(t *testing.T) {
 		s.expect(http.StatusOK, route+" HTTP/1.0", withToken)
 	}
 	for _, name := range []string{"", "status.json", "events", "history.json", "doctor.json", "jobs.json"} {
-		s.expect(http.StatusOK, "GET /admin/ha/"+name+" HTTP/1.1")
-		s.expect(http.StatusUnauthorized, "GET /admin/ha/"+name+" HTTP/1.0")
+		s.expect(http.StatusOK, "GET /admin/ha/"+name+" HTTP/1.1", withToken)
+		s.expect(http.StatusUnauthorized, "GET /admin/ha/"+name+" HTTP/1.1")
 	}
 	s.expect(http.StatusUnauthorized, "POST /admin/ha/extensions HTTP/1.1")
 	s.expect(http.StatusForbidden, "POST /admin/ha/extensions HTTP/1.1", withToken, "Sec-Fetch-Site: cross-site")
 	for _, path := range []string{"/metrics", "/demo/state"} {
-		s.expect(http.StatusOK, "GET "+path+" HTTP/1.1")
-		s.expect(http.StatusNotFound, "GET "+path+" HTTP/1.0")
+		s.expect(http.StatusOK, "GET "+path+" HTTP/1.1", withToken)
+		s.expect(http.StatusUnauthorized, "GET "+path+" HTTP/1.1")
 	}
-	s.expect(http.StatusOK, "GET /metrics HTTP/1.0", withToken)
 
 	for _, name := range []string{"", "logs.json"} {
 		res, _ := s.raw("GET /admin/ha/" + name + " HTTP/1.0")
@@ -126,7 +129,6 @@ func TestAccessToStatusRevealsNoSettings(t *testing.T) {
 		require.Contains(t, body, canary, path)
 		_, body = s.raw("GET " + path + " HTTP/1.1")
 		require.NotContains(t, body, canary, path)
-		require.Contains(t, body, "database", path)
 	}
 }
 
@@ -135,11 +137,17 @@ func TestAccessWithoutAnAdminToken(t *testing.T) {
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	t.Cleanup(func() { log.Close() })
-	s := start(t, config(t.TempDir()), server.Options{Logger: slog.New(slog.NewTextHandler(log, nil))})
-	for _, name := range []string{"", "status.json", "settings.json", "logs.json", "doctor.json"} {
-		s.expect(http.StatusOK, "GET /admin/ha/"+name+" HTTP/1.1")
-		s.expect(http.StatusForbidden, "GET /admin/ha/"+name+" HTTP/1.0", "Authorization: Bearer ")
+	cfg := config(t.TempDir())
+	cfg.ServiceSettings.AdminToken = ""
+	s := start(t, cfg, server.Options{Logger: slog.New(slog.NewTextHandler(log, nil))})
+	for _, path := range []string{
+		"/admin/ha/", "/admin/ha/status.json", "/admin/ha/settings.json", "/admin/ha/logs.json", "/admin/ha/doctor.json",
+		"/admin/ha/users", "/metrics",
+	} {
+		require.Contains(t, s.expect(http.StatusForbidden, "GET "+path+" HTTP/1.1"), "AdminToken is empty")
+		s.expect(http.StatusForbidden, "GET "+path+" HTTP/1.1", "Authorization: Bearer ")
 	}
+	s.expect(http.StatusForbidden, "POST /admin/ha/action HTTP/1.1")
 	s.expect(http.StatusForbidden, "POST /admin/ha/session HTTP/1.1")
 
 	for range 3 {
@@ -148,7 +156,7 @@ func TestAccessWithoutAnAdminToken(t *testing.T) {
 	}
 	text, err := os.ReadFile(log.Name())
 	require.NoError(t, err)
-	for _, once := range []string{"without a credential", "origin=http://chat.example.com:8080", "path=/chat/ws"} {
+	for _, once := range []string{"without an admin token", "origin=http://chat.example.com:8080", "path=/chat/ws"} {
 		require.Equal(t, 1, strings.Count(string(text), once), "%s in:\n%s", once, text)
 	}
 	require.NotContains(t, string(text), "canary")

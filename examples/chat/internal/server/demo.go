@@ -4,7 +4,6 @@ import (
 	"net/http"
 
 	"github.com/nines-go/nines/examples/chat/internal/api"
-	"github.com/nines-go/nines/internal/proxycheck"
 )
 
 // demoState is the response to the demo's supervisor. It is served only with Options.Demo.
@@ -21,11 +20,6 @@ type demoState struct {
 }
 
 func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
-	if proxycheck.Local(r) != nil {
-		http.NotFound(w, r)
-		return
-	}
-
 	lead := s.lead.State()
 	state := demoState{
 		ID:      s.node.ID(),

@@ -10,9 +10,8 @@
 // cluster keys, MaxRequests, MaxFileSize, the log level and retention change without a failed
 // request; the console names the settings that need a restart. An invalid file changes nothing.
 //
-// The console at /admin/ha/ is also the API of the operator's commands. ServiceSettings.AdminToken
-// allows everything from anywhere. Without it, a direct local caller may read the status, and also
-// logs, settings and jobs if no token is set. See docs/console.md in the repository.
+// The console at /admin/ha/ is also the API of the operator's commands. It and /metrics need
+// ServiceSettings.AdminToken. See docs/console.md in the repository.
 //
 // # Guarantees
 //

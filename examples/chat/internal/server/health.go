@@ -82,7 +82,7 @@ func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 	if err := s.page.Ready(r.Context()); err != nil {
 		w.Header().Set("Retry-After", "1")
 		reason := err.Error()
-		if s.authorizeHealth(r) != nil {
+		if s.checkToken(r) != nil {
 			check, _, _ := strings.Cut(reason, ":")
 			reason = check + ": failed"
 		}

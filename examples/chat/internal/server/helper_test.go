@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 // config is a server of its own on free ports, in dir.
 func config(dir string) settings.Config {
 	cfg := settings.Default()
-	cfg.ServiceSettings.ListenAddress = "127.0.0.1:0"
+	cfg.ServiceSettings.ListenAddress, cfg.ServiceSettings.AdminToken = "127.0.0.1:0", operatorToken
 	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "sqlite", "file:"+filepath.Join(dir, "chat.db")+
 		"?_pragma=busy_timeout(60000)&_pragma=synchronous(off)"
 	cfg.FileSettings.Directory = dir
@@ -126,6 +126,8 @@ type person struct {
 	t    *testing.T
 	url  string
 	http *http.Client
+
+	visitor bool // do sends no admin token to the operator's routes
 }
 
 func newPerson(t *testing.T, base string) *person {
@@ -168,6 +170,9 @@ func (p *person) do(method, path string, in any) (*http.Response, []byte, error)
 	require.NoError(p.t, err)
 	if in != nil {
 		req.Header.Set("Content-Type", "application/json")
+	}
+	if !p.visitor && operatorRoute.MatchString(path) {
+		req.Header.Set("Authorization", "Bearer "+operatorToken)
 	}
 	res, err := p.http.Do(req)
 	if err != nil {

@@ -87,18 +87,11 @@ func TestHeartbeatIsOnTheConsole(t *testing.T) {
 	}, long, poll)
 }
 
-func TestActionsNeedTheDemo(t *testing.T) {
-	t.Parallel()
-	s := start(t, config(t.TempDir()), server.Options{})
-	p := newPerson(t, s.url)
-	p.must(http.StatusForbidden, "POST", "/admin/ha/action", map[string]string{"card": "jobs", "action": "run schedule now", "arg": "retention"}, nil)
-}
-
 // TestAnOpenConsoleDoesNotHoldTheServer leaves a stream open while the server is asked to stop.
 func TestAnOpenConsoleDoesNotHoldTheServer(t *testing.T) {
 	t.Parallel()
 	s := start(t, config(t.TempDir()), server.Options{})
-	res, err := newPerson(t, s.url).http.Get(s.url + "/admin/ha/events")
+	res, err := operatorAt(s).http.Get(s.url + "/admin/ha/events")
 	require.NoError(t, err)
 	defer res.Body.Close()
 	lines := bufio.NewScanner(res.Body)

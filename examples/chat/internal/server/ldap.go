@@ -7,6 +7,7 @@ import (
 
 	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/jobs"
 )
@@ -18,7 +19,7 @@ func (s *Server) openLDAP(ctx context.Context) (*ldapdir.Directory, error) {
 		return nil, nil
 	}
 
-	if c.ConnectionSecurity == "" || c.SkipCertificateVerification {
+	if c.ConnectionSecurity == settings.LDAPNone || c.SkipCertificateVerification {
 		s.log.Warn("passwords are sent to the LDAP server without verified TLS",
 			"remedy", "set LdapSettings.ConnectionSecurity and CAFile")
 	}

@@ -11,15 +11,12 @@ import (
 	"github.com/nines-go/nines/cluster/clusterprom"
 	"github.com/nines-go/nines/dbrouter/dbrouterprom"
 	"github.com/nines-go/nines/election/electionprom"
-	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/filestore/filestoreprom"
-	"github.com/nines-go/nines/internal/proxycheck"
 	"github.com/nines-go/nines/jobs/jobsprom"
 	"github.com/nines-go/nines/wsfanout/wsfanoutprom"
 )
 
-// metrics serves the metrics of every part to Prometheus. A request that shows signs of a proxy
-// needs the admin token, so that a proxy without a rule for this route does not publish them.
+// metrics serves the metrics of every part to Prometheus.
 func (s *Server) metrics() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(
@@ -47,12 +44,5 @@ func (s *Server) metrics() http.Handler {
 			func() float64 { return float64(s.config.Get().ServiceSettings.MaxRequests) }),
 	)
 
-	handler := promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError})
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if proxycheck.Direct(r) != nil && s.checkToken(r) != nil {
-			api.Fail(w, http.StatusNotFound, "metrics are served to direct requests, or with the admin token")
-			return
-		}
-		handler.ServeHTTP(w, r)
-	})
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError})
 }

@@ -27,7 +27,7 @@ func TestAPoolThatIsFull(t *testing.T) {
 	path := filepath.Join(dir, "config.json")
 	setQueryTimeout := func(seconds int) {
 		text, err := json.Marshal(map[string]map[string]any{
-			"ServiceSettings": {"ListenAddress": "127.0.0.1:0"}, "FileSettings": {"Directory": dir},
+			"ServiceSettings": {"ListenAddress": "127.0.0.1:0", "AdminToken": operatorToken}, "FileSettings": {"Directory": dir},
 			"SqlSettings": {"DriverName": driver, "DataSource": source, "MaxOpenConns": 4, "QueryTimeout": seconds},
 		})
 		require.NoError(t, err)

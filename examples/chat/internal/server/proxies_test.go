@@ -23,7 +23,7 @@ func TestVisitorsBehindAProxy(t *testing.T) {
 		s := start(t, cfg, server.Options{})
 		ann := signUp(t, s.url, "ann")
 		warnings := func() int {
-			res, err := ann.http.Get(s.url + "/admin/ha/logs.json")
+			res, err := operatorAt(s).http.Get(s.url + "/admin/ha/logs.json")
 			require.NoError(t, err)
 			defer res.Body.Close()
 			text, err := io.ReadAll(res.Body)

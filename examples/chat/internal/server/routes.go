@@ -9,7 +9,7 @@ import (
 // handler serves the operator's routes, and passes everything else to the chat API.
 func (s *Server) handler() http.Handler {
 	if s.cfg.ServiceSettings.AdminToken == "" {
-		s.log.Warn("console admits local requests without a credential; a proxy on this machine can make it public",
+		s.log.Info("the console, the commands and the metrics are off without an admin token",
 			"remedy", "set ServiceSettings.AdminToken")
 	}
 
@@ -19,14 +19,14 @@ func (s *Server) handler() http.Handler {
 	for _, path := range []string{"/livez", "/readyz", "/healthz"} {
 		mux.Handle("GET "+path, s.page.Health())
 	}
-	mux.Handle("GET /metrics", s.metrics())
+	mux.Handle("GET /metrics", s.admin(s.metrics()))
 
 	mux.Handle("/admin/ha/", s.adminHandler())
 	mux.Handle("GET /admin/ha/users", s.admin(http.HandlerFunc(s.api.ListAccounts)))
 	mux.Handle("POST /admin/ha/users", s.admin(s.api.SameOrigin(http.HandlerFunc(s.api.ChangeAccount))))
 	mux.Handle("/admin/ha", http.RedirectHandler("/admin/ha/", http.StatusPermanentRedirect))
 	if s.opts.Demo {
-		mux.HandleFunc("GET /demo/state", s.demoState)
+		mux.Handle("GET /demo/state", s.admin(http.HandlerFunc(s.demoState)))
 	}
 	return s.api.Secure(mux)
 }

@@ -39,7 +39,7 @@ import (
 // Options are the parameters of Run that are not settings.
 type Options struct {
 	Network cluster.Network   // of the cluster's traffic; nil is the host's
-	Demo    bool              // sign-in by name alone, /demo/state, a heartbeat job, the console's buttons without a token
+	Demo    bool              // sign-in by name alone, /demo/state, a heartbeat job
 	Ready   func(addr string) // called once with the HTTP address, when the server first becomes ready
 	Logger  *slog.Logger      // nil means stderr, as configured by LogSettings
 	Reload  <-chan os.Signal  // each value reloads the configuration

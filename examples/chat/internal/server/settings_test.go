@@ -23,7 +23,7 @@ func TestReload(t *testing.T) {
 	path := filepath.Join(dir, "config.json")
 	edit := func(size, conns, timeout any) {
 		text, err := json.Marshal(map[string]map[string]any{
-			"ServiceSettings": {"ListenAddress": "127.0.0.1:0", "ReadTimeout": timeout},
+			"ServiceSettings": {"ListenAddress": "127.0.0.1:0", "AdminToken": operatorToken, "ReadTimeout": timeout},
 			"SqlSettings":     {"DriverName": "sqlite", "DataSource": "file:" + filepath.Join(dir, "chat.db"), "MaxOpenConns": conns},
 			"FileSettings":    {"Directory": dir, "MaxFileSize": size},
 		})
@@ -109,6 +109,7 @@ func TestAdminToken(t *testing.T) {
 	press := map[string]string{"card": "database", "action": "recycle connections"}
 	send := func(method, path, authorization, from string) int {
 		p := newPerson(t, s.url)
+		p.visitor = true
 		p.http.Transport = &withHeader{p.http.Transport, map[string]string{"Authorization": authorization, "X-Forwarded-For": from}}
 		var in any
 		if method == "POST" {
@@ -123,7 +124,7 @@ func TestAdminToken(t *testing.T) {
 		method, authorization, from string
 		code                        int
 	}{
-		{"GET", "", "", http.StatusOK},
+		{"GET", "", "", http.StatusUnauthorized},
 		{"GET", "", "192.0.2.1", http.StatusUnauthorized},
 		{"GET", bearer, "192.0.2.1", http.StatusOK},
 		{"POST", "", "", http.StatusUnauthorized},
@@ -138,11 +139,6 @@ func TestAdminToken(t *testing.T) {
 		}
 		require.Equal(t, c.code, send(c.method, path, c.authorization, c.from), "%+v", c)
 	}
-
-	cfg = config(t.TempDir()) // without a token nobody acts
-	s = start(t, cfg, server.Options{})
-	require.Equal(t, http.StatusOK, send("GET", "/admin/ha/status.json", "", ""))
-	require.Equal(t, http.StatusForbidden, send("POST", "/admin/ha/action", "Bearer ", ""))
 }
 
 // withHeader adds headers that are not empty.

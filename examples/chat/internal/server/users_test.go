@@ -59,6 +59,7 @@ func TestUserChangesReachAllServers(t *testing.T) {
 	operator := operatorAt(a)
 	ann, ben := signUp(t, b.url, "ann"), signUp(t, b.url, "ben")
 	socket, other := ann.connect("room:lobby"), ben.connect("room:lobby")
+	ben.visitor = true
 	ben.changeUser(http.StatusUnauthorized, "ann", "deactivate", "")
 	ben.must(http.StatusUnauthorized, "GET", "/admin/ha/users", nil, nil)
 	operator.changeUser(http.StatusBadRequest, "ann", "promote", "")

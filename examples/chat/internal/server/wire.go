@@ -136,15 +136,14 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	}
 
 	s.page, err = console.New(console.Config{
-		Parts:           s.parts,
-		Cards:           s.cards(),
-		Logs:            s.logs.Console,
-		Logger:          s.log,
-		EditSettings:    true,
-		AllowActions:    s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
-		ProtectData:     s.cfg.ServiceSettings.ConsoleProtectData,
-		Authorize:       s.authorizeAdmin,
-		AuthorizeHealth: s.authorizeHealth,
+		Parts:        s.parts,
+		Cards:        s.cards(),
+		Logs:         s.logs.Console,
+		Logger:       s.log,
+		EditSettings: true,
+		AllowActions: true,
+		ProtectData:  s.cfg.ServiceSettings.ConsoleProtectData,
+		Authorize:    s.checkToken,
 	})
 	if err == nil {
 		s.stretch(s.page)

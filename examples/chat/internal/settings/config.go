@@ -38,7 +38,7 @@ type ServiceSettings struct {
 	MaxRequests    int      `nines:"live"` // requests served at once, 512
 	ReadTimeout    int      // seconds for reading a request, 300
 	IdleTimeout    int      // seconds that an idle connection is kept, 60
-	AdminToken     string   `nines:"secret"` // allows remote access and actions
+	AdminToken     string   `nines:"secret"` // opens the console, the commands and the metrics
 
 	ConfigWatchInterval time.Duration `nines:"local"` // how often the files are checked for changes; 0 is never
 

@@ -176,10 +176,5 @@ func LogIgnored(log *slog.Logger, settings *config.Store[Config]) {
 	}
 	if names := ignored(settings.Accepted()); len(names) > 0 {
 		log.Info("settings without effect here", "settings", names)
-		// Complete configuration files turn this setting off by default, so it cannot be refused.
-		const openServer = "TeamSettings.EnableOpenServer"
-		if known(names, "TeamSettings") || known(names, variableOf(openServer)) {
-			log.Warn(openServer + " is ignored: " + openSignUp)
-		}
 	}
 }

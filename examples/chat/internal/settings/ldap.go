@@ -15,10 +15,12 @@ import (
 	"github.com/nines-go/nines/internal/textfile"
 )
 
-// The values of LdapSettings.ConnectionSecurity besides "", which means no encryption.
+// The values of LdapSettings.ConnectionSecurity besides "", which means no encryption and is
+// allowed only for a server on this machine.
 const (
 	LDAPTLS      = "TLS"
 	LDAPStartTLS = "STARTTLS"
+	LDAPNone     = "none"
 )
 
 // LdapSettings configures the accounts in an LDAP directory.
@@ -98,6 +100,14 @@ func clientTLS(caFile, certFile, keyFile string, skipVerification bool) (*tls.Co
 	return c, nil
 }
 
+// onLoopback reports whether the traffic to the directory stays on this machine.
+func (l LdapSettings) onLoopback() bool {
+	if addr, err := netip.ParseAddr(l.LdapServer); err == nil {
+		return addr.IsLoopback()
+	}
+	return strings.EqualFold(l.LdapServer, "localhost")
+}
+
 var attributeName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`)
 
 func (l LdapSettings) validate(bad reportFunc) {
@@ -113,8 +123,15 @@ func (l LdapSettings) validate(bad reportFunc) {
 	inRange(bad, "LdapSettings.QueryTimeout", l.QueryTimeout, 1, 3600)
 	inRange(bad, "LdapSettings.MaxPageSize", l.MaxPageSize, 0, 1_000_000)
 
-	if s := l.ConnectionSecurity; s != "" && s != LDAPTLS && s != LDAPStartTLS {
-		bad("LdapSettings.ConnectionSecurity", quote(s)+" is not known", `use "TLS" or "STARTTLS", or "" for no encryption`)
+	const securities = `use "TLS" or "STARTTLS", or "none" to send passwords in the clear`
+	switch s := l.ConnectionSecurity; s {
+	case LDAPTLS, LDAPStartTLS, LDAPNone:
+	case "":
+		if !l.onLoopback() {
+			bad("LdapSettings.ConnectionSecurity", "is empty, and LdapServer is not a loopback address", securities)
+		}
+	default:
+		bad("LdapSettings.ConnectionSecurity", quote(s)+" is not known", securities)
 	}
 	if (l.BindUsername == "") != (l.BindPassword == "") {
 		bad("LdapSettings.BindUsername", "and BindPassword are not both set", "give both, or neither to search anonymously")

@@ -38,6 +38,24 @@ func TestLdapSettings(t *testing.T) {
 	}
 }
 
+func TestLdapNeedsEncryptionExceptOnLoopback(t *testing.T) {
+	for server, loopback := range map[string]bool{
+		"localhost": true, "127.0.0.1": true, "127.0.1.1": true, "::1": true,
+		"ldap.example.com": false, "localhost.example.com": false, "192.0.2.1": false,
+	} {
+		for _, security := range []string{"", "none", "TLS", "STARTTLS"} {
+			text := fmt.Sprintf(`{"LdapSettings": {"Enable": true, "BaseDN": "dc=a", "LdapServer": %q, "ConnectionSecurity": %q}}`,
+				server, security)
+			_, _, err := open(write(t, text), anyDatabase)
+			if loopback || security != "" {
+				require.NoError(t, err, text)
+			} else {
+				require.ErrorContains(t, err, "LdapSettings.ConnectionSecurity is empty", text)
+			}
+		}
+	}
+}
+
 // Earlier releases ignore these sections, and must not report a difference during an upgrade.
 func TestIntegrationsThatAreOffKeepTheHash(t *testing.T) {
 	hash := func(text string) string {

@@ -34,8 +34,8 @@ var protections = []struct {
 		SamlSettings.Enable OpenIdSettings.Enable GitLabSettings.Enable
 		GoogleSettings.Enable Office365Settings.Enable
 		ExperimentalSettings.ClientSideCertEnable`, isBool(false), openSignUp},
-	{`TeamSettings.EnableUserCreation EmailSettings.EnableSignUpWithEmail
-		EmailSettings.EnableSignInWithUsername`, isBool(true), openSignUp},
+	{`TeamSettings.EnableUserCreation TeamSettings.EnableOpenServer
+		EmailSettings.EnableSignUpWithEmail EmailSettings.EnableSignInWithUsername`, isBool(true), openSignUp},
 	{"TeamSettings.RestrictCreationToDomains", isEmpty, openSignUp},
 	{"AccessControlSettings.EnableAttributeBasedAccessControl", isBool(false),
 		"every user can read every public room"},

@@ -20,6 +20,7 @@ func TestUnsupportedProtectionIsRefused(t *testing.T) {
 		{"ServiceSettings.SessionIdleTimeoutInMinutes", `0`, `15`},
 		{"ServiceSettings.MaximumLoginAttempts", `10`, `3`},
 		{"TeamSettings.EnableUserCreation", `true`, `false`},
+		{"TeamSettings.EnableOpenServer", `true`, `false`},
 		{"TeamSettings.RestrictCreationToDomains", `""`, `"example.com"`},
 		{"EmailSettings.EnableSignUpWithEmail", `true`, `"no"`},
 		{"SamlSettings.Enable", `false`, `true`},

@@ -171,19 +171,19 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	}
 	for name, limit := range c.Queues {
 		if err := validName(name); err != nil {
-			bad("Queues", fmt.Sprintf("%q", name), err.Error())
+			bad("Queues", fmt.Sprintf("%.128q", name), err.Error())
 		}
 		if limit < 1 || limit > maxLimit {
-			bad("Queues", fmt.Sprintf("%d for %q", limit, name), fmt.Sprintf("use 1 to %d", maxLimit))
+			bad("Queues", fmt.Sprintf("%d for %.128q", limit, name), fmt.Sprintf("use 1 to %d", maxLimit))
 		}
 	}
 
 	for name, limit := range c.ClusterLimits {
 		if err := validName(name); err != nil {
-			bad("ClusterLimits", fmt.Sprintf("%q", name), err.Error())
+			bad("ClusterLimits", fmt.Sprintf("%.128q", name), err.Error())
 		}
 		if limit < 1 || limit > maxCount {
-			bad("ClusterLimits", fmt.Sprintf("%d for %q", limit, name), fmt.Sprintf("use 1 to %d, or leave it out", maxCount))
+			bad("ClusterLimits", fmt.Sprintf("%d for %.128q", limit, name), fmt.Sprintf("use 1 to %d, or leave it out", maxCount))
 		}
 	}
 

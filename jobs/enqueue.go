@@ -189,7 +189,7 @@ func prepareMany(batch []*EnqueueRequest, allowKeys bool) (groups [][]store.NewJ
 	first := 0
 	for i, req := range batch {
 		if key := req.Options.UniqueKey; key != "" && !allowKeys {
-			return nil, nil, fmt.Errorf("jobs: EnqueueOptions.UniqueKey is %q for %d jobs: use Enqueue for each, or EnqueueAll", key, len(batch))
+			return nil, nil, fmt.Errorf("jobs: EnqueueOptions.UniqueKey is %.128q for %d jobs: use Enqueue for each, or EnqueueAll", key, len(batch))
 		}
 		in, err := prepareJob(req.Args, &req.Options)
 		if err != nil {

@@ -105,7 +105,7 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 	bad := func(format string, a ...any) { errs = append(errs, fmt.Errorf("jobs: "+format, a...)) }
 
 	if err := validName(in.kind); err != nil {
-		bad("kind %q of %T: %w", in.kind, args, err)
+		bad("kind %.128q of %T: %w", in.kind, args, err)
 	}
 
 	text, err := json.Marshal(args)
@@ -123,7 +123,7 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 	if in.opts.Queue == "" {
 		in.opts.Queue = defaultQueue
 	} else if err := validName(in.opts.Queue); err != nil {
-		bad("EnqueueOptions.Queue %q: %w", in.opts.Queue, err)
+		bad("EnqueueOptions.Queue %.128q: %w", in.opts.Queue, err)
 	}
 	if at := in.opts.RunAt; !at.IsZero() && (at.Before(firstRunAt) || at.After(lastRunAt)) {
 		bad("EnqueueOptions.RunAt is %v: use a time from 1970 to 2200, or the zero time for now", at)
@@ -134,7 +134,7 @@ func prepareJob(args Args, opts *EnqueueOptions) (preparedJob, error) {
 
 	for _, k := range []struct{ field, key string }{{"UniqueKey", in.opts.UniqueKey}, {"LimitKey", in.opts.LimitKey}, {"OrderKey", in.opts.OrderKey}, {"Tenant", in.opts.Tenant}} {
 		if !validKey(k.key) {
-			bad("EnqueueOptions.%s %q: use at most %d bytes of text, or its hash", k.field, k.key, maxName)
+			bad("EnqueueOptions.%s %.128q: use at most %d bytes of text, or its hash", k.field, k.key, maxName)
 		}
 	}
 
@@ -193,7 +193,7 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 	}
 
 	if o.Tenant == store.AllTenants || (o.Tenant != "" && len(o.Queue)+len(o.Tenant) > store.MaxLane) {
-		bad(`EnqueueOptions.Tenant is %q: use at most %d bytes together with the queue, and not "*"`, o.Tenant, store.MaxLane)
+		bad(`EnqueueOptions.Tenant is %.128q: use at most %d bytes together with the queue, and not "*"`, o.Tenant, store.MaxLane)
 	}
 
 	if o.Batch < 0 {

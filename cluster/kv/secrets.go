@@ -33,9 +33,9 @@ const (
 func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, error) {
 	switch {
 	case size < 1 || size > 1024:
-		return nil, fmt.Errorf("kv: secret %q: the size is %d: use 1 to 1,024 bytes, such as 32", name, size)
+		return nil, fmt.Errorf("kv: secret %.128q: the size is %d: use 1 to 1,024 bytes, such as 32", name, size)
 	case s.tx != nil:
-		return nil, fmt.Errorf("kv: secret %q: call Secret outside the transaction", name)
+		return nil, fmt.Errorf("kv: secret %.128q: call Secret outside the transaction", name)
 	}
 
 	// No call of Namespace gives this namespace, because it does not begin with a slash.
@@ -45,7 +45,7 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 		// After another failure, Run repeats the query.
 		var err error
 		if server, err = s.server(ctx); connbudget.IsFrozen(err) {
-			return nil, fmt.Errorf("kv: secret %q: %w", name, err)
+			return nil, fmt.Errorf("kv: secret %.128q: %w", name, err)
 		}
 	}
 
@@ -60,7 +60,7 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 	case err != nil:
 		return nil, err
 	case len(secret) != size:
-		return nil, fmt.Errorf("kv: secret %q has %d bytes, not %d: use that size or a new name",
+		return nil, fmt.Errorf("kv: secret %.128q has %d bytes, not %d: use that size or a new name",
 			name, len(secret), size)
 	}
 

@@ -37,6 +37,10 @@ func WriteOnce(ctx context.Context, db DB, write func(*sql.Conn) error) error {
 	return Confirm(ctx, write(live.conn))
 }
 
+// ClosedRetries returns how often to repeat a call that has met a closed connection of db, so that
+// the last attempt gets a new one even if the server has closed all that are idle.
+func ClosedRetries(db DB) int { return closedRetries + stats(db).Idle }
+
 type checkout struct {
 	conn    *sql.Conn
 	release func()
@@ -44,7 +48,7 @@ type checkout struct {
 
 func checkoutLive(ctx context.Context, db DB) (checkout, error) {
 	// Each failed ping closes a connection.
-	for left := closedRetries + stats(db).Idle; ; left-- {
+	for left := ClosedRetries(db); ; left-- {
 		conn, release, err := Checkout(ctx, db)
 		if err != nil {
 			return checkout{}, err

@@ -3,6 +3,7 @@ package dbsettings
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"runtime"
 	"sync"
@@ -71,9 +72,15 @@ func RequireOwnStatements(ctx context.Context, db connbudget.DB, d dialect.Diale
 	if test.passed {
 		return nil
 	}
-	passed, err := connbudget.Await(ctx, 0, func(ctx context.Context) (bool, error) { return testPool(ctx, db) })
-	test.passed = passed
-	return err
+
+	// The driver does not test idle connections. Each failed attempt discards one that was closed.
+	for left := connbudget.ClosedRetries(db); ; left-- {
+		passed, err := connbudget.Await(ctx, 0, func(ctx context.Context) (bool, error) { return testPool(ctx, db) })
+		if !errors.Is(err, driver.ErrBadConn) || left == 0 {
+			test.passed = passed
+			return err
+		}
+	}
 }
 
 // testPool returns false without an error if the pool may be used, but has to be tested again.
@@ -97,7 +104,7 @@ func testPool(ctx context.Context, db connbudget.DB) (passed bool, err error) {
 	case err == nil && !shared:
 		return true, nil
 	case err == nil:
-	case !errors.Is(err, pooler.ErrUntested):
+	case !errors.Is(err, pooler.ErrUntested), errors.Is(err, driver.ErrBadConn):
 		return false, err
 	case route == pooler.Unknown:
 		return false, ctx.Err() // A small or busy pool is not refused without any sign of a pooler.

@@ -44,6 +44,10 @@ func TestSubscriptionsCountAgainstMaxMemory(t *testing.T) {
 		require.InDelta(t, budget/4*3, stats.SubscriptionBytes, 4<<10)
 		require.LessOrEqual(t, stats.SubscriptionBytes+stats.RingBytes, budget)
 
+		third := dial("c/", 5)
+		require.Equal(t, stats.Topics+4, s.Hub.Stats().Topics, "a connection has room for its first four")
+		third.Close()
+
 		own, err := s.Hub.Subscribe(t.Context(), "own", nil)
 		require.NoError(t, err, "the server's subscriptions are never denied")
 		own.Close()

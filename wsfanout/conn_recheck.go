@@ -58,10 +58,13 @@ func (c *Conn) recheck(ctx context.Context, passed time.Duration) (delay, nowPas
 	defer unbind()
 
 	err := callRecovering(h.log, "the repeated checks of a connection", func() error {
-		if err := c.recheckIdentity(ctx); err != nil {
+		if h.cfg.Reauthorize == nil {
+			return c.recheckHandshake()
+		}
+		if err := c.recheckByReauthorize(ctx); err != nil {
 			return err
 		}
-		return c.recheckTopics()
+		return c.recheckTopics(nil)
 	})
 
 	switch {
@@ -75,45 +78,58 @@ func (c *Conn) recheck(ctx context.Context, passed time.Duration) (delay, nowPas
 		defer cancel()
 		c.waitForCalls(ctx, func(*callQueue) bool { return false })
 		c.sock.Close(closeExpired, refusedExpired.cause)
+	default:
+		c.logFailure("connection not checked again; it stays open for now", err)
 	}
 	return recheckDelay() / 4, passed
 }
 
-// recheckIdentity calls Reauthorize, or else authenticates the handshake again and takes over the
-// resulting identity, whose Data may grant less than before.
-func (c *Conn) recheckIdentity(ctx context.Context) (err error) {
+func (c *Conn) recheckByReauthorize(ctx context.Context) error {
 	h := c.hub
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
 	defer cancel()
-	defer func() {
-		if err != nil && !errors.Is(err, errNeedsClient) {
-			c.logFailure("connection not authenticated again; it stays open for now", err)
-		}
-	}()
 
-	if h.cfg.Reauthorize != nil {
-		if err := h.auth.enter(ctx); err != nil {
-			return err
-		}
-		defer h.auth.leave()
-		return h.cfg.Reauthorize(ctx, c.Identity())
+	if err := h.auth.enter(ctx); err != nil {
+		return err
 	}
+	defer h.auth.leave()
+	return h.cfg.Reauthorize(ctx, c.Identity())
+}
 
+// recheckHandshake repeats the handshake, and checks the identity and the topics inside it, where the
+// values of middleware are current.
+func (c *Conn) recheckHandshake() error {
+	h := c.hub
 	refreshed := c.refreshed.Load()
-	old := c.Identity()
 	hs := c.handshake.Load()
 	if hs == nil {
 		return errNeedsClient
 	}
 
-	id, err := hs.replay(ctx, func(r *http.Request) (id Identity, err error) {
+	ctx, unbind := c.sock.Bind(hs.values)
+	defer unbind()
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
+	defer cancel()
+
+	return hs.replay(ctx, func(r *http.Request) error {
 		// Middleware that recovers from a panic would make it look like an outage.
-		err = callRecovering(h.log, "Authenticate", func() error {
-			id, err = c.authenticateAgain(r, hs.token)
-			return err
+		return callRecovering(h.log, "the repeated checks of a connection", func() error {
+			if err := c.recheckIdentity(r, hs.token, refreshed); err != nil {
+				return err
+			}
+			if h.cfg.NoRequestValues {
+				return c.recheckTopics(nil)
+			}
+			return c.recheckTopics(context.WithoutCancel(r.Context()))
 		})
-		return id, err
 	})
+}
+
+// recheckIdentity authenticates a repeated handshake and takes over the resulting identity, whose
+// Data may grant less than before. refreshed is the value of c.refreshed when the check began.
+func (c *Conn) recheckIdentity(r *http.Request, token []byte, refreshed *Identity) error {
+	old := c.Identity()
+	id, err := c.authenticateAgain(r, token)
 	switch {
 	case errors.Is(err, ErrForbidden), errors.Is(err, http.ErrNoCookie):
 		return errNeedsClient
@@ -123,7 +139,7 @@ func (c *Conn) recheckIdentity(ctx context.Context) (err error) {
 		return errNeedsClient
 	}
 
-	h.delivery.WithLock(func() { c.refreshed.CompareAndSwap(refreshed, &id) })
+	c.hub.delivery.WithLock(func() { c.refreshed.CompareAndSwap(refreshed, &id) })
 	return nil
 }
 
@@ -151,17 +167,27 @@ func (c *Conn) authenticateAgain(r *http.Request, token []byte) (Identity, error
 }
 
 // recheckTopics ends the subscriptions that Authorize refuses. It stops at the first other error.
-func (c *Conn) recheckTopics() error {
+// current has the values of a repeated handshake, or is nil.
+func (c *Conn) recheckTopics(current context.Context) error {
 	h := c.hub
-	ctx, unbind := c.sock.Bind(cmp.Or(c.values, context.Background()))
-	defer unbind()
+	first := cmp.Or(c.values, context.Background())
+	authorize := func(values context.Context, topic string) error {
+		ctx, unbind := c.sock.Bind(values)
+		defer unbind()
+		ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
+		defer cancel()
+		return c.authorize(ctx, c.Identity(), topic)
+	}
 
 	var topics []string
 	h.delivery.WithLock(func() { topics = slices.Collect(maps.Keys(c.out.Subs)) })
 	for _, t := range topics {
-		limited, cancel := context.WithTimeout(ctx, h.cfg.timeouts.callback)
-		err := c.authorize(limited, c.Identity(), t)
-		cancel()
+		err := authorize(cmp.Or(current, first), t)
+
+		// The connection keeps its first values, with which the client could subscribe again.
+		if errors.Is(err, ErrForbidden) && current != nil && authorize(first, t) == nil {
+			return errNeedsClient
+		}
 
 		if errors.Is(err, ErrForbidden) {
 			h.delivery.WithLock(func() { c.forbidLocked(t) })

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -15,7 +16,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/internal/nettest"
@@ -160,6 +163,73 @@ func TestAccessEndsWithinFifteenMinutes(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestPermissionInTheRequestsContextEnds(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSite(t, func(_ *site, cfg *wsfanout.Config) {
+			cfg.Authorize = func(ctx context.Context, _ wsfanout.Identity, topic string) error {
+				if topic == "payroll" && ctx.Value(roleKey{}) != "admin" {
+					return wsfanout.ErrForbidden
+				}
+				return nil
+			}
+		})
+		v := s.visit(t, client.Config{})
+		time.Sleep(30 * time.Minute)
+		require.True(t, s.reaches(t, v, "payroll"))
+		require.Zero(t, s.disconnects.Load())
+
+		s.roles.Store("first", "clerk")
+		time.Sleep(15 * time.Minute)
+		require.False(t, s.reaches(t, v, "payroll"))
+		require.True(t, s.reaches(t, v, "news"))
+		require.EqualValues(t, 2, s.connects.Load(), "only a new connection has the new values")
+		require.Zero(t, v.gaps.Load())
+	})
+}
+
+func TestRepeatedChecksHaveTheValuesOfTheServer(t *testing.T) {
+	withRole := func(ctx context.Context) context.Context { return context.WithValue(ctx, roleKey{}, "admin") }
+	for name, server := range map[string]*http.Server{
+		"BaseContext": {BaseContext: func(net.Listener) context.Context { return withRole(context.Background()) }},
+		"ConnContext": {ConnContext: func(ctx context.Context, _ net.Conn) context.Context { return withRole(ctx) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s := startSite(t, nil)
+				listener := nettest.NewUnstartedServer(t, nil).Listener
+				s.url = "http://" + listener.Addr().String()
+				server.Handler = s.hub
+
+				var running sync.WaitGroup
+				running.Go(func() { _ = nines.Run(t.Context(), nines.Config{Server: server, Listener: listener}) })
+				t.Cleanup(running.Wait)
+
+				v := s.visit(t, client.Config{})
+				time.Sleep(30 * time.Minute)
+				require.True(t, s.reaches(t, v, "payroll"))
+				require.Zero(t, s.disconnects.Load())
+			})
+		})
+	}
+}
+
+func TestRepeatedHandshakeIsMarkedForSessionStores(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSite(t, func(_ *site, cfg *wsfanout.Config) {
+			var calls atomic.Int32
+			cfg.Authenticate = func(r *http.Request) (wsfanout.Identity, error) {
+				if isReplay := inflight.Replay(r.Context()) != nil; isReplay != (calls.Add(1) > 1) {
+					return wsfanout.Identity{}, wsfanout.ErrForbidden
+				}
+				return wsfanout.Identity{User: "ann", Data: "admin"}, nil
+			}
+		})
+		v := s.visit(t, client.Config{})
+		time.Sleep(30 * time.Minute)
+		require.True(t, s.reaches(t, v, "payroll"))
+	})
 }
 
 func TestOutageDuringRepeatedChecksSignsNoOneOut(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/gateway"
 	"github.com/nines-go/nines/wsfanout/internal/reqctx"
@@ -74,7 +75,7 @@ func (ch *connHandler) acquireUserSlot() bool {
 // returns when the socket has closed; see [Config.NoRequestValues]. For an event stream it returns
 // at the end.
 func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if serve, ok := r.Context().Value(replayKey{}).(http.HandlerFunc); ok {
+	if serve := inflight.Replay(r.Context()); serve != nil {
 		serve(w, r)
 		return
 	}

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+
+	"github.com/nines-go/nines/internal/inflight"
 )
 
 // maxHandshakeBytes bounds the headers, and the token, that a connection keeps for its checks.
@@ -23,7 +25,8 @@ var errNeedsClient = errors.New("the client must authenticate again")
 // server's whole handler again, and Hub.ServeHTTP recognizes it by its context.
 type handshake struct {
 	server *http.Server
-	local  any // the value of http.LocalAddrContextKey
+	values context.Context // those of the server's BaseContext and ConnContext
+	local  any             // the value of http.LocalAddrContextKey
 	remote string
 	tls    *tls.ConnectionState
 	head   []byte // the request line and headers, which take less memory in their wire format
@@ -47,6 +50,7 @@ func keepHandshake(r *http.Request) *handshake {
 
 	return &handshake{
 		server: server,
+		values: inflight.ServerValues(r.Context()),
 		local:  r.Context().Value(http.LocalAddrContextKey),
 		remote: r.RemoteAddr,
 		tls:    r.TLS,
@@ -63,35 +67,28 @@ func (ch *connHandler) keepToken(token []byte) {
 	}
 }
 
-// replayKey is the context key of the http.HandlerFunc that serves a repeated handshake.
-type replayKey struct{}
-
-// replay passes the request to its server's handler, and returns the result of authenticate, which
-// runs in place of the hub. If middleware refuses the request, the error is errNeedsClient.
-func (hs *handshake) replay(ctx context.Context, authenticate func(*http.Request) (Identity, error)) (Identity, error) {
+// replay passes the request to its server's handler, and returns the result of check, which runs in
+// place of the hub. If middleware refuses the request, the error is errNeedsClient. ctx must have
+// hs.values.
+func (hs *handshake) replay(ctx context.Context, check func(*http.Request) error) error {
 	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(hs.head)))
 	if err != nil {
-		return Identity{}, errNeedsClient
+		return errNeedsClient
 	}
 	r.RemoteAddr = hs.remote
 	r.TLS = hs.tls
 
 	// Middleware may run the hub on another goroutine, and return before it.
-	type result struct {
-		id  Identity
-		err error
-	}
-	results := make(chan result, 1)
+	result := make(chan error, 1)
 	ctx = context.WithValue(ctx, http.ServerContextKey, hs.server)
 	ctx = context.WithValue(ctx, http.LocalAddrContextKey, hs.local)
-	ctx = context.WithValue(ctx, replayKey{}, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		id, err := authenticate(r)
+	ctx = inflight.WithReplay(ctx, func(w http.ResponseWriter, r *http.Request) {
 		select {
-		case results <- result{id, err}:
+		case result <- check(r):
 		default:
 		}
 		w.WriteHeader(http.StatusNoContent)
-	}))
+	})
 
 	handler := hs.server.Handler
 	if handler == nil {
@@ -101,14 +98,14 @@ func (hs *handshake) replay(ctx context.Context, authenticate func(*http.Request
 	handler.ServeHTTP(w, r.WithContext(ctx))
 
 	select {
-	case res := <-results:
-		return res.id, res.err
+	case err := <-result:
+		return err
 	default:
 	}
 	if w.status >= http.StatusInternalServerError || w.status == http.StatusTooManyRequests || ctx.Err() != nil {
-		return Identity{}, fmt.Errorf("middleware has responded with status %d", w.status)
+		return fmt.Errorf("middleware has responded with status %d", w.status)
 	}
-	return Identity{}, errNeedsClient
+	return errNeedsClient
 }
 
 // A statusWriter discards a response, except for its status.

@@ -52,13 +52,14 @@ func (d *desk) signedIn(handle func(w http.ResponseWriter, r *http.Request, user
 	}
 }
 
-// authenticate gives a socket the user of its session, until the session expires.
+// authenticate gives a socket the user of its session. The hub repeats it, so the socket ends with
+// the session.
 func (d *desk) authenticate(r *http.Request) (wsfanout.Identity, error) {
 	user := d.sessions.GetString(r.Context(), "user")
 	if user == "" {
 		return wsfanout.Identity{}, wsfanout.ErrForbidden
 	}
-	return wsfanout.Identity{User: user, Expires: d.sessions.Deadline(r.Context())}, nil
+	return wsfanout.Identity{User: user}, nil
 }
 
 // authorize lets every user follow all tickets.

@@ -349,15 +349,29 @@ func (c *Conn) maxTopics() int {
 
 // logFailure logs the error of a callback, unless it is a denial or the socket has closed.
 func (c *Conn) logFailure(msg string, err error) {
+	if c.needsLog(err) {
+		c.hub.log.Warn(msg, "error", err)
+	}
+}
+
+// logFailedCheck is logFailure at a bounded rate, because an outage fails the repeated checks of
+// every connection.
+func (c *Conn) logFailedCheck(msg string, err error) {
+	if !c.needsLog(err) {
+		return
+	}
+	if n, ok := c.hub.refusals.allow(msg, c.hub.now()); ok {
+		c.hub.log.Warn(msg, "error", err, "suppressed", n)
+	}
+}
+
+func (c *Conn) needsLog(err error) bool {
 	// centrifugojwt logs a failed lookup of keys itself, at a bounded rate.
 	var logged interface{ LoggedByVerifier() }
 	if errors.As(err, &logged) {
-		return
+		return false
 	}
-
-	if !errors.Is(err, ErrForbidden) && !(errors.Is(err, context.Canceled) && c.sock.Closing()) {
-		c.hub.log.Warn(msg, "error", err)
-	}
+	return !errors.Is(err, ErrForbidden) && !(errors.Is(err, context.Canceled) && c.sock.Closing())
 }
 
 // register adds the connection to the registry and sends its hello frame. It closes the connection

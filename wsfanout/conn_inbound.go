@@ -320,7 +320,7 @@ func (c *Conn) authorizeThrough(ctx context.Context, gate *authGate, id Identity
 
 	err := check(ctx, id, topic)
 	if err != nil {
-		c.logFailure("subscription not authorized", err)
+		c.logFailedCheck("subscription not authorized", err)
 	}
 	return err
 }

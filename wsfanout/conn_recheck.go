@@ -79,7 +79,7 @@ func (c *Conn) recheck(ctx context.Context, passed time.Duration) (delay, nowPas
 		c.waitForCalls(ctx, func(*callQueue) bool { return false })
 		c.sock.Close(closeExpired, refusedExpired.cause)
 	default:
-		c.logFailure("connection not checked again; it stays open for now", err)
+		c.logFailedCheck("connection not checked again; it stays open for now", err)
 	}
 	return recheckDelay() / 4, passed
 }

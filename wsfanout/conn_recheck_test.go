@@ -251,6 +251,36 @@ func TestOutageDuringRepeatedChecksSignsNoOneOut(t *testing.T) {
 	})
 }
 
+func TestOutageDuringRepeatedChecksIsLoggedAtABoundedRate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		var failures atomic.Int32
+		s := startSite(t, func(s *site, cfg *wsfanout.Config) {
+			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			cfg.Authorize = func(context.Context, wsfanout.Identity, string) error {
+				if s.down.Load() {
+					failures.Add(1)
+					return errors.New("the database is down")
+				}
+				return nil
+			}
+			cfg.Reauthorize = func(context.Context, wsfanout.Identity) error { return nil }
+		})
+		for range 90 {
+			s.visit(t, client.Config{})
+		}
+
+		s.down.Store(true)
+		time.Sleep(30 * time.Minute)
+		require.NoError(t, s.hub.Shutdown(t.Context()))
+		for _, msg := range []string{"subscription not authorized", "connection not checked again"} {
+			lines := strings.Count(log.String(), msg)
+			require.Positive(t, lines, msg)
+			require.Less(t, lines, int(failures.Load())/2, msg)
+		}
+	})
+}
+
 func TestClientReconnectsIfItsHandshakeCannotPassAgain(t *testing.T) {
 	for _, name := range []string{"renewed token", "large headers"} {
 		t.Run(name, func(t *testing.T) {

@@ -49,18 +49,35 @@ func hashed(token string) string {
 	return hex.EncodeToString(sum[:])
 }
 
+// userParam is the query parameter in which a page names the user that it shows. The windows of a
+// browser share their cookies, so those alone may belong to someone else.
+const userParam = "as"
+
+// userCookie returns the name of the cookie in which the demo keeps one user's session.
+func userCookie(user string) string { return cookieName + "_" + hashed(user)[:16] }
+
 // tokenOf returns the hash of a request's token, or "".
 func tokenOf(r *http.Request) string {
 	c, err := r.Cookie(cookieName)
+	if user := r.URL.Query().Get(userParam); user != "" {
+		if own, noCookie := r.Cookie(userCookie(user)); noCookie == nil {
+			return hashed(own.Value)
+		}
+	}
+
 	if err != nil || c.Value == "" {
 		return ""
 	}
 	return hashed(c.Value)
 }
 
-// session returns the session of a request.
+// session returns the session of a request, or errOtherUser if the request names another user.
 func (a *Access) session(r *http.Request) (store.Session, error) {
-	return a.sessionOf(r.Context(), tokenOf(r))
+	session, err := a.sessionOf(r.Context(), tokenOf(r))
+	if user := r.URL.Query().Get(userParam); err == nil && user != "" && user != session.Name {
+		return store.Session{}, errOtherUser
+	}
+	return session, err
 }
 
 // sessionOf returns the session whose token has the given hash, or errNoSession.

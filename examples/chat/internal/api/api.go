@@ -147,6 +147,11 @@ func (s *API) newRoutes() http.Handler {
 	mux.Handle("/", web.Handler())
 	if s.Demo {
 		mux.HandleFunc("POST /api/v4/demo/login", s.inSession(s.demoLogin))
+
+		// An extension's imports cannot name the page's user. Anyone may sign in, so a session
+		// would protect nothing.
+		open := func(w http.ResponseWriter, r *http.Request) { s.extensionFile(w, r, store.User{}) }
+		mux.Handle("GET /extensions/{id}/{sum}/{file...}", s.bounded(http.HandlerFunc(open)))
 	}
 
 	root := http.NewServeMux()

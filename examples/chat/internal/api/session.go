@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -20,7 +21,10 @@ const (
 	revokeLimit = 10 * time.Second // for a revocation to reach all servers
 )
 
-var errNoSession = errors.New("sign in first")
+var (
+	errNoSession = errors.New("sign in first")
+	errOtherUser = fmt.Errorf("another user has signed in with this browser: %w", errNoSession)
+)
 
 // startSession creates a session for an authenticated user, and responds with its cookie. It
 // revokes the sessions that had to make room.
@@ -44,7 +48,10 @@ func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.Us
 
 	s.Revoke(r.Context(), user, ended)
 	s.wrote(w, r)
-	http.SetCookie(w, s.cookie(r, token, expires))
+	http.SetCookie(w, s.cookie(r, cookieName, token, expires))
+	if s.Demo { // Each window of a browser can have its own user.
+		http.SetCookie(w, s.cookie(r, userCookie(user.Name), token, expires))
+	}
 	Reply(w, code, user)
 }
 
@@ -68,9 +75,9 @@ func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
 	}
 }
 
-func (s *API) cookie(r *http.Request, token string, expires time.Time) *http.Cookie {
+func (s *API) cookie(r *http.Request, name, token string, expires time.Time) *http.Cookie {
 	return &http.Cookie{
-		Name:     cookieName,
+		Name:     name,
 		Value:    token,
 		Path:     "/",
 		Expires:  expires,
@@ -109,7 +116,14 @@ func (s *API) signedOut(w http.ResponseWriter, r *http.Request, err error) {
 		s.Broken(w, r, err)
 		return
 	}
-	http.SetCookie(w, s.cookie(r, "", time.Unix(1, 0)))
+
+	// The sessions of other users in the same browser stay.
+	token := tokenOf(r)
+	for _, c := range r.Cookies() {
+		if hashed(c.Value) == token && !errors.Is(err, errOtherUser) {
+			http.SetCookie(w, s.cookie(r, c.Name, "", time.Unix(1, 0)))
+		}
+	}
 	w.WriteHeader(http.StatusNoContent)
 }
 

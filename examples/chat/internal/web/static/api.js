@@ -7,8 +7,14 @@ export class Failure extends Error {
   }
 }
 
-/** ended is called when the server says that nobody is signed in. */
-export const session = { ended() {} };
+/** user is whom the page shows, and never changes once it is set. ended is called when the server says that this user is not signed in. */
+export const session = { user: "", ended() {} };
+
+/**
+ * Adds the page's user to a path, so that the server never takes a request for that of another window's user.
+ * @param {string} path
+ */
+export const asUser = (path) => (session.user ? `${path}${path.includes("?") ? "&" : "?"}as=${encodeURIComponent(session.user)}` : path);
 
 const wait = (ms) => new Promise((done) => setTimeout(done, ms));
 
@@ -27,7 +33,7 @@ async function once(method, path, body) {
     o.headers["Content-Type"] = "application/json";
     o.body = JSON.stringify(body);
   }
-  return answerOf(await fetch(path, o), path);
+  return answerOf(await fetch(asUser(path), o), path);
 }
 
 /** Calls once. */
@@ -51,7 +57,7 @@ export async function persist(method, path, body, onretry = () => {}) {
 /** Sends a file and returns what the server calls it. */
 export async function upload(file) {
   const path = `/api/v4/files?name=${encodeURIComponent(file.name)}`;
-  return answerOf(await fetch(path, { method: "POST", body: file, headers: { "Content-Type": file.type || "application/octet-stream" } }), path);
+  return answerOf(await fetch(asUser(path), { method: "POST", body: file, headers: { "Content-Type": file.type || "application/octet-stream" } }), path);
 }
 
 /** A random ID; crypto.randomUUID is not there without HTTPS. */

@@ -1,7 +1,7 @@
 // The page: keeps one WebSocket for all rooms, and shows what comes.
 
 import { connect } from "/ws.js";
-import { call, newID, persist, session } from "./api.js";
+import { asUser, call, newID, persist, session } from "./api.js";
 import * as awake from "./awake.js";
 import * as dialogs from "./dialogs.js";
 import * as door from "./door.js";
@@ -23,24 +23,33 @@ let me = null, demo = false, live = null, node = "", current = null, found = nul
 
 // Coming and going.
 
+/** @param {string} query */
+const readConfig = (query) => persist("GET", `/api/v4/config${query}`, undefined, () => status("The server does not answer yet. Trying again…"));
+
 async function start() {
-  const config = await persist("GET", "/api/v4/config", undefined, () => status("The server does not answer yet. Trying again…"));
-  status("");
+  let config = await readConfig("");
   demo = config.demo;
+  if (demo) { // Each window has its own user, and a new one has none.
+    const name = sessionStorage.getItem("user");
+    config = name ? await readConfig(`?as=${encodeURIComponent(name)}`) : {};
+  }
+  status("");
   door.setUp(demo, enter);
   if (config.user) await enter(config.user).catch((e) => leave(e.message));
   else door.show("");
 }
 
 async function enter(user) {
-  if (rooms.size > 0 && me !== user.username) return restart(); // nothing of the one before is left
+  if (demo) sessionStorage.setItem("user", user.username);
+  if (session.user && session.user !== user.username) return restart(); // nothing of the one before is left
+  session.user = user.username;
   const list = await persist("GET", "/api/v4/rooms");
   me = user.username;
   $("me-name").textContent = me;
   $("load-box").hidden = !demo;
   $("door").hidden = true;
   $("app").hidden = false;
-  live = connect("/api/v4/websocket", { // the only path that some proxies upgrade
+  live = connect(asUser("/api/v4/websocket"), { // the only path that some proxies upgrade
     topics: ["rooms", `user:${me}`], maxRetry: 30000,
     onmessage: take, ongap: gap, onstate: state, onhello: hello, onsubscribed: subscribed,
   });

@@ -1,5 +1,6 @@
 // Makes elements of messages, rooms and people.
 
+import { asUser } from "./api.js";
 import { draw } from "./extensions.js";
 import { fileName, splitLinks } from "./text.js";
 
@@ -58,7 +59,7 @@ async function realName(url, ascii) {
 }
 
 function attachment(key) {
-  const url = `/api/v4/files/${escaped(key)}`;
+  const url = asUser(`/api/v4/files/${escaped(key)}`);
   const name = key.slice(key.lastIndexOf("/") + 1);
   const named = realName(url, name);
   const chip = () => {
@@ -69,7 +70,7 @@ function attachment(key) {
   const size = /\.(\d+)x(\d+)\/[^/]*$/.exec(key); // of pictures that have a preview
   if (!size) return chip();
   const scale = Math.min(1, 420 / size[1], 320 / size[2]);
-  const src = `/api/v4/previews/${escaped(key)}`;
+  const src = asUser(`/api/v4/previews/${escaped(key)}`);
   const img = el("img", { src, alt: name, loading: "lazy", width: Math.max(1, Math.round(size[1] * scale)), height: Math.max(1, Math.round(size[2] * scale)) });
   const link = el("a", { class: "picture", href: url, target: "_blank", rel: "noopener" }, img);
   named.then((real) => (img.alt = real));
@@ -77,7 +78,7 @@ function attachment(key) {
   img.addEventListener("error", async () => {
     const answer = await fetch(src).catch(() => null); // an image does not report why it failed to load
     if (answer?.status === 404) link.replaceWith(chip());
-    else setTimeout(() => (img.src = `${src}?try=${tries}`), Math.min(300 * 2 ** tries++, 30000)); // the server may be busy, or another one by then
+    else setTimeout(() => (img.src = `${src}&try=${tries}`), Math.min(300 * 2 ** tries++, 30000)); // the server may be busy, or another one by then
   });
   return link;
 }

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"mime"
 	"net/http"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -67,7 +67,7 @@ func newKey(name, size string) string {
 // file until a message refers to it.
 func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 	limit := s.Config().FileSettings.MaxFileSize
-	tooLarge := "the file is larger than " + strconv.FormatInt(limit, 10) + " bytes"
+	tooLarge := "the file is larger than " + sizeText(limit)
 	if r.ContentLength > limit {
 		Fail(w, http.StatusRequestEntityTooLarge, tooLarge)
 		return
@@ -120,6 +120,17 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 		s.wrote(w, r)
 		Reply(w, http.StatusCreated, map[string]any{"key": key, "name": name, "size": o.Size, "type": kind})
 	}
+}
+
+// sizeText formats a size in the largest unit that it reaches. It rounds down, so that a file over
+// a limit is also larger than the text says.
+func sizeText(bytes int64) string {
+	for i, unit := range []string{"GiB", "MiB", "KiB"} {
+		if n := float64(bytes) / float64(int64(1)<<(30-10*i)); n >= 1 {
+			return fmt.Sprint(math.Floor(n*10)/10, " ", unit)
+		}
+	}
+	return fmt.Sprint(bytes, " bytes")
 }
 
 // kindOf returns the content type of a file. It is detected for pictures, and taken from the client

@@ -1,5 +1,7 @@
 // Calls of the server. A call that may be repeated is, until the server has answered it.
 
+import { sizeText } from "./text.js";
+
 export class Failure extends Error {
   constructor(status, message) {
     super(message);
@@ -42,10 +44,18 @@ export const call = once;
 const passing = (e) => !(e instanceof Failure) || e.status >= 500 || e.status === 429;
 
 /** Calls until there is an answer other than "not now". Only for what may be carried out twice. */
-export async function persist(method, path, body, onretry = () => {}) {
+export const persist = (method, path, body, onretry = () => {}) => repeat(() => once(method, path, body), onretry);
+
+/**
+ * @template T
+ * @param {() => Promise<T>} attempt
+ * @param {(error: unknown) => void} onretry
+ * @returns {Promise<T>}
+ */
+async function repeat(attempt, onretry) {
   for (let n = 0; ; n++) {
     try {
-      return await once(method, path, body);
+      return await attempt();
     } catch (e) {
       if (!passing(e)) throw e;
       onretry(e);
@@ -54,10 +64,30 @@ export async function persist(method, path, body, onretry = () => {}) {
   }
 }
 
-/** Sends a file and returns what the server calls it. */
-export async function upload(file) {
+/**
+ * Throws if no retry can send a file. A browser reports both causes as it does a lost connection: it cannot read the file, or the server has refused its
+ * size and hung up before the end of the body.
+ * @param {File} file
+ */
+async function checkSendable(file) {
+  await file.slice(0, 1).arrayBuffer().catch(() => {
+    throw new Failure(400, "it cannot be read: it is a folder, or has changed since it was chosen");
+  });
+  const { max_file_size: max } = await once("GET", "/api/v4/config");
+  if (file.size > max) throw new Failure(413, `the file is larger than ${sizeText(max)}`);
+}
+
+/**
+ * Sends a file until a server has stored it, and returns what that calls it. Servers remove the copies that no message refers to.
+ * @param {File} file
+ * @param {() => void} onretry
+ */
+export function upload(file, onretry) {
   const path = `/api/v4/files?name=${encodeURIComponent(file.name)}`;
-  return answerOf(await fetch(asUser(path), { method: "POST", body: file, headers: { "Content-Type": file.type || "application/octet-stream" } }), path);
+  return repeat(async () => {
+    await checkSendable(file);
+    return answerOf(await fetch(asUser(path), { method: "POST", body: file, headers: { "Content-Type": file.type || "application/octet-stream" } }), path);
+  }, onretry);
 }
 
 /** A random ID; crypto.randomUUID is not there without HTTPS. */

@@ -289,7 +289,8 @@ $("load").addEventListener("change", (e) => {
 });
 
 window.addEventListener("beforeunload", (e) => {
-  if (!restarting && [...outboxes.values()].some((o) => o.waiting > 0)) e.preventDefault();
+  const unsent = writing.busy() || [...outboxes.values()].some((o) => o.waiting > 0);
+  if (unsent && !restarting) e.preventDefault();
 });
 
 // Searching.
@@ -379,7 +380,9 @@ function paint() {
   $("room-name").textContent = found ? `Found for “${found.q}”` : current.direct ? current.name : `# ${current.name}`;
   $("found-close").hidden = !found;
   $("write").hidden = $("typing").hidden = !!found;
-  $("typing").textContent = writing.busy() || extensions.hint($("text").value) || typingText();
+  const problem = writing.problem();
+  $("typing").classList.toggle("bad", problem !== "");
+  $("typing").textContent = problem || writing.busy() || extensions.hint($("text").value) || typingText();
 
   const height = log.scrollHeight, top = log.scrollTop;
   const first = log.querySelector(".msg")?.dataset.key;

@@ -6,7 +6,9 @@ const $ = (id) => document.getElementById(id);
 const text = $("text"), log = $("log");
 let room = null, send = null, typing = null, failed = null;
 let told = 0; // when the last typing notification was sent
-const sending = new Set(); // names of files
+/** @type {Map<File, string>} the files in flight, and how each is shown */
+const sending = new Map();
+const MAX_TEXT = 4000; // characters; the server refuses more
 
 const fit = () => {
   text.style.height = "auto";
@@ -28,11 +30,18 @@ export function turn(to) {
 }
 
 /** What is on its way, for people. */
-export const busy = () => (sending.size ? `Sending ${[...sending].join(", ")}…` : "");
+export const busy = () => (sending.size ? `Sending ${[...sending.values()].join(", ")}…` : "");
+
+/** Says why the text cannot be sent, or returns "". */
+export function problem() {
+  const length = [...text.value.trim()].length;
+  if (length <= MAX_TEXT) return "";
+  return `A message has at most ${MAX_TEXT.toLocaleString("en")} characters, and this one has ${length.toLocaleString("en")}. Shorten it, or send it in parts.`;
+}
 
 function submit() {
   const t = text.value.trim();
-  if (!t || !room) return;
+  if (!t || !room || problem()) return;
   text.value = room.draft = "";
   told = 0;
   fit();
@@ -55,14 +64,17 @@ text.addEventListener("input", () => {
 async function sendFiles(files) {
   const to = room;
   for (const f of files) {
-    sending.add(f.name);
+    sending.set(f, f.name);
     failed(to, ""); // draws
     try {
-      const { key } = await upload(f);
-      sending.delete(f.name);
+      const { key } = await upload(f, () => {
+        sending.set(f, `${f.name} (not taken yet, trying again)`);
+        failed(to, "");
+      });
+      sending.delete(f);
       send(to, "", key);
     } catch (e) {
-      sending.delete(f.name);
+      sending.delete(f);
       failed(to, `${f.name} was not sent: ${e.message}`);
     }
   }

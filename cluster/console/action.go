@@ -80,16 +80,10 @@ func (h *Handler) findAction(p ActionRequest) (Action, error) {
 }
 
 // dispatchAction runs an action on the nodes that p and a.Every select. It returns an error text,
-// or "", for each of them.
+// or "", for each of them, including those that it cannot reach.
 func (h *Handler) dispatchAction(ctx context.Context, a Action, p ActionRequest) map[string]string {
 	results := map[string]string{}
 	self := h.cfg.Node.ID()
-	text := func(err error) string {
-		if err != nil {
-			return err.Error()
-		}
-		return ""
-	}
 
 	body, err := json.Marshal(p)
 	if err != nil {
@@ -99,14 +93,15 @@ func (h *Handler) dispatchAction(ctx context.Context, a Action, p ActionRequest)
 	switch {
 	case a.Every:
 		for id, reply := range h.cfg.Node.Gather(ctx, actionTopic, body) {
-			results[id] = text(reply.Err)
+			results[id] = errorText(reply.Err)
 		}
-		results[self] = text(h.runAction(ctx, a, p))
+		results[self] = errorText(h.runAction(ctx, a, p))
+		h.addMissed(results)
 	case p.Node == "" || p.Node == self:
-		results[self] = text(h.runAction(ctx, a, p))
+		results[self] = errorText(h.runAction(ctx, a, p))
 	default:
 		_, err := h.cfg.Node.Request(ctx, p.Node, actionTopic, body)
-		results[p.Node] = text(err)
+		results[p.Node] = errorText(err)
 	}
 	return results
 }

@@ -3,12 +3,14 @@ package console
 import (
 	"archive/zip"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"regexp"
 	"runtime"
@@ -22,6 +24,9 @@ import (
 const (
 	bundleTopic   = "nines.console.bundle"
 	maxBundleFile = 8 << 20
+
+	missingHeader   = "X-Console-Missing" // names the nodes that a bundle lacks, percent-encoded
+	maxMissingNames = 10
 )
 
 // bundleRequest is the body of POST bundle and the request on bundleTopic.
@@ -168,29 +173,26 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 		names[m.ID] = m.Name
 	}
 
-	var missing strings.Builder
+	failures := map[string]string{}
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(results)) {
 		folder := fileName(names[id]) + "-" + id[max(len(id)-8, 0):]
 		a := results[id]
+		failures[id] = a.Error
 		if a.Value == nil {
-			fmt.Fprintf(&missing, "%s %s: %s\n", names[id], id, a.Error)
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(*a.Value)) {
 			errs = append(errs, add(folder+"/"+name, (*a.Value)[name]))
 		}
 	}
-
-	// Members that are not in the view were not queried, and are listed as missing too.
-	for _, m := range n.Members() {
-		if _, asked := results[m.ID]; !asked && req.Node == "" {
-			fmt.Fprintf(&missing, "%s %s: %s since %s\n", m.Name, m.ID, m.State, m.Since.UTC().Format(time.RFC3339))
-		}
+	if req.Node == "" {
+		h.addMissed(failures)
 	}
 
-	if missing.String() != "" {
-		errs = append(errs, add("missing.txt", []byte(h.redactor().text(missing.String()))))
+	if text, summary := describeMissing(failures, names); text != "" {
+		errs = append(errs, add("missing.txt", []byte(h.redactor().text(text))))
+		w.Header().Set(missingHeader, url.PathEscape(summary))
 	}
 
 	doc, err := json.MarshalIndent(h.status(ctx), "", "  ")
@@ -204,6 +206,25 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Disposition", `attachment; filename="`+top+`.zip"`)
 	_, _ = w.Write(b.Bytes())
+}
+
+// describeMissing returns a line for each node that has a failure, and a summary of their names
+// that fits into a header.
+func describeMissing(failures, names map[string]string) (text, summary string) {
+	var lines strings.Builder
+	var missing []string
+	for _, id := range slices.Sorted(maps.Keys(failures)) {
+		if failures[id] != "" {
+			fmt.Fprintf(&lines, "%s: %s\n", strings.TrimSpace(names[id]+" "+id), failures[id])
+			missing = append(missing, fmt.Sprintf("%.64s", cmp.Or(names[id], id)))
+		}
+	}
+
+	slices.Sort(missing)
+	if len(missing) > maxMissingNames {
+		missing = append(missing[:maxMissingNames], fmt.Sprint(len(missing)-maxMissingNames, " more"))
+	}
+	return lines.String(), strings.Join(missing, ", ")
 }
 
 var unsafeInFileName = regexp.MustCompile(`[^A-Za-z0-9._-]+`)

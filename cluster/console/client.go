@@ -44,8 +44,9 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	return s, err
 }
 
-// Act runs an action. It returns the result of each node that was asked to run it, by ID: the text
-// of an error, or "" for success. After an error or a timeout the action may have run.
+// Act runs an action. It returns the result of each node that should run it, by ID: the text of an
+// error, or "" for success. A node that is down has an error. After an error or a timeout the action
+// may have run.
 func (c *Client) Act(ctx context.Context, action ActionRequest) (map[string]string, error) {
 	return c.results(ctx, "action", action)
 }
@@ -55,7 +56,8 @@ func (c *Client) Forget(ctx context.Context, id string) (map[string]string, erro
 	return c.results(ctx, "forget", map[string]string{"node": id})
 }
 
-// Bundle returns a zip file with the status, settings, logs and goroutines of every node.
+// Bundle returns a zip file with the status, settings, logs and goroutines of every node. Its
+// missing.txt names the nodes that it lacks.
 func (c *Client) Bundle(ctx context.Context) ([]byte, error) {
 	archive, err := c.Do(ctx, "bundle", bundleRequest{})
 	if err == nil && !bytes.HasPrefix(archive, []byte("PK")) {

@@ -406,5 +406,8 @@ func (h *Handler) serveLevel(w http.ResponseWriter, r *http.Request) {
 	for id, a := range queryNodes[struct{}](r.Context(), h, c.Node, levelTopic, c) {
 		results[id] = a.Error
 	}
+	if c.Node == "" {
+		h.addMissed(results)
+	}
 	sendJSON(w, map[string]any{"results": results})
 }

@@ -3,9 +3,12 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // nodeResult is one node's response to a query, or the reason why there is none.
@@ -40,14 +43,9 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 		wg.Go(func() {
 			var a nodeResult[A]
 			v, err := cluster.RequestJSON[A](ctx, n, id, topic, q)
-			var remote *cluster.RemoteError
 			a.cause = err
-			switch {
-			case errors.As(err, &remote):
-				a.Error = remote.Text
-			case err != nil:
-				a.Error = err.Error()
-			default:
+			a.Error = errorText(err)
+			if err == nil {
 				a.Value = &v
 			}
 
@@ -58,4 +56,33 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 	}
 	wg.Wait()
 	return results
+}
+
+// errorText returns "" for nil, and only the handler's own message for the error of another node.
+func errorText(err error) string {
+	if remote, ok := errors.AsType[*cluster.RemoteError](err); ok {
+		return remote.Text
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// otherNodes stands for the IDs that a node without links cannot know.
+const otherNodes = "other nodes"
+
+// addMissed completes the results of a request to all nodes, which are error texts by node ID. It
+// adds one for each member that was not asked, unless that has left, restarted or been forgotten.
+func (h *Handler) addMissed(results map[string]string) {
+	for _, status := range h.cfg.Node.Status().Members {
+		m := status.Member
+		if _, asked := results[m.ID]; !asked {
+			results[m.ID] = fmt.Sprintf("not reached: %s since %s", m.State, m.Since.UTC().Format(time.DateTime+" MST"))
+		}
+	}
+
+	if serving.Of(h.cfg.Node).Unlinked() {
+		results[otherNodes] = "not reached: there are no links, so repeat this on each node"
+	}
 }

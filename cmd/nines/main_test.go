@@ -283,6 +283,14 @@ func TestDrainWithoutLinks(t *testing.T) {
 	require.True(t, node.App().Node().Self().Draining)
 }
 
+func TestActionWithoutLinksDoesNotClaimTheOtherNodes(t *testing.T) {
+	node := hatest.Start(t, 1, func(_ context.Context, app *ha.App) (http.Handler, error) {
+		return app.Console(console.Config{Authorize: admitAll, AllowActions: true}), nil
+	}, &hatest.Options{App: &ha.Options{NoLinks: true}}).Nodes[0]
+	out := expect(t, 0, "bundle", "-url", node.URL, "-o", filepath.Join(t.TempDir(), "bundle.zip"))
+	require.Contains(t, out, "missing: other nodes: not reached")
+}
+
 func TestDrainBesideTheProgramsOwn(t *testing.T) {
 	own := console.Card{Name: "process", Actions: []console.Action{{Name: "drain", Run: func(context.Context, string) error { return nil }}}}
 	node := hatest.Start(t, 2, func(_ context.Context, app *ha.App) (http.Handler, error) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/cluster/console"
@@ -106,7 +107,8 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 	rows := [][]any{}
 	kept := []server.Finding{}
 	for _, f := range list {
-		if area != "" && f.Area != area {
+		missed := strings.HasPrefix(f.Text, server.NoResponse) // That concerns every area.
+		if area != "" && f.Area != area && !missed {
 			continue
 		}
 

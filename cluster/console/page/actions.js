@@ -1,5 +1,6 @@
 // Confirming and running actions, and reporting their results.
 import { $, button, el, field, onClick } from "./dom.js";
+import { clock } from "./format.js";
 import { request } from "./session.js";
 import { drainCard, isDown, leaderID, nodeName, status } from "./status.js";
 
@@ -33,18 +34,20 @@ export async function confirm(question, { ask = "", node = "", verb = "Run" } = 
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
 /**
- * Runs an operation and shows its progress and result.
+ * Runs an operation and shows its progress, and then its result with the time.
  * @param {string} name
  * @param {() => Promise<string>} operation resolves to the result
+ * @param {Node} [link] follows the result of an operation that succeeds
  */
-export async function run(name, operation) {
+export async function run(name, operation, link) {
   const report = (/** @type {string} */ text, kind = "") => {
-    $("meta").textContent = text;
+    $("meta").textContent = `${clock(new Date().toISOString())} ${text}`;
     $("meta").className = kind;
   };
   report(`${name} …`);
   try {
     report(`${name}: ${await operation()}`);
+    if (link) $("meta").append(". ", link);
   } catch (error) {
     report(`${name}: ${messageOf(error)}`, "failed");
   }
@@ -55,14 +58,26 @@ export async function run(name, operation) {
  * @param {string} name
  * @param {string} route
  * @param {object} body
+ * @param {object} [options]
+ * @param {boolean} [options.every] the request is meant for every node
+ * @param {boolean} [options.relayed] one node passes it to the others, and has the only result
+ * @param {Node} [options.link] follows the result if all nodes succeed
  */
-export const runOnNodes = (name, route, body) => run(name, async () => {
+export const runOnNodes = (name, route, body, { every, relayed, link } = {}) => run(name, async () => {
+  /** @type {{results: Record<string, string>}} */
   const { results } = await (await request(route, "POST", body)).json();
   document.dispatchEvent(new Event("acted"));
-  const failures = Object.entries(results).filter(([, error]) => error);
-  if (failures.length) throw new Error(failures.map(([id, error]) => `${nodeName(id)}: ${error}`).join("; "));
-  return "done";
-});
+  if (every || relayed) { // A console of 0.1.7 has no result for a node that is down either.
+    for (const node of status.nodes.filter(isDown)) results[node.id] ??= `not reached: ${node.state}`;
+  }
+
+  const ids = Object.keys(results);
+  const reached = ids.filter((id) => !results[id]).map(nodeName).sort();
+  const failures = ids.filter((id) => results[id]).map((id) => `${nodeName(id)}: ${results[id]}`).sort();
+  const done = ids.length === 1 ? "done" : `done on ${relayed ? "the other nodes" : reached.join(", ")}`;
+  if (failures.length) throw new Error([...failures, ...reached.length ? [done] : []].join("; "));
+  return done;
+}, link);
 
 /**
  * @param {string} card
@@ -77,7 +92,7 @@ onClick("button[data-card]", async ({ dataset: { card, action = "" } }) => {
   const choose = !every && card !== "jobs" && status.nodes.length > 1; // job actions change the database
   const node = choose ? card === "leader" && leaderID() || self : "";
   const choice = await confirm(`${card}: ${name}${every ? " on every node" : ""}?`, { ask, node });
-  if (choice) await runOnNodes(name, "action", { card, action: name, ...choice });
+  if (choice) await runOnNodes(name, "action", { card, action: name, ...choice }, { every });
 });
 
 onClick("button[data-drain]", async ({ dataset: { drain: node = "" } }) => {
@@ -98,6 +113,8 @@ onClick("#bundle", () => run("bundle", async () => {
     const download = /filename="(.+)"/.exec(response.headers.get("Content-Disposition") ?? "")?.[1];
     el("a", { href, download: download ?? "bundle.zip" }).click();
     setTimeout(() => URL.revokeObjectURL(href), 10_000);
+    const missing = response.headers.get("X-Console-Missing");
+    if (missing) throw new Error(`saved without ${decodeURIComponent(missing)}; its missing.txt says why`);
     return "done";
   } finally {
     $("bundle").toggleAttribute("disabled", false);

@@ -39,7 +39,8 @@ function scheduleButtons({ name, paused }) {
   /** @type {(label: string, action: string, question: string) => import("./dom.js").Child} */
   const action = (label, action, question) => boundButton(label, `schedule ${name}`, question, { card: "jobs", action, arg: name });
   return [
-    action("Run now", "run schedule now", `Enqueue a job of the schedule “${name}” now?`),
+    boundButton("Run now", `schedule ${name}`, `Enqueue a job of the schedule “${name}” now?`,
+      { card: "jobs", action: "run schedule now", arg: name }, { jobs: address("jobs", { schedule: name }) }),
     paused ? action("Resume", "resume schedule", `Resume the schedule “${name}”?`)
       : action("Pause", "pause schedule", `Pause the schedule “${name}” on every node?`),
     action("Remove", "remove schedule", `Remove the schedule “${name}”? A node that declares it can add it again.`),
@@ -55,7 +56,7 @@ function schedulesPanel() {
     ["schedule", (s) => el("a", { href: address("jobs", { schedule: s.name }) }, s.name), "wrap"],
     ["rule", (s) => `${s.spec} ${s.time_zone ?? ""}`, "wrap"], ["kind", (s) => s.kind, "wrap"],
     ["next", (s) => [s.paused ? badge("paused", "bad") : time(s.next ?? undefined), s.no_worker && " ", s.no_worker && badge("no worker", "bad")]],
-    ["last", (s) => [time(s.last ?? undefined), " ", s.last_state && stateBadge(s.last_state)]],
+    ["last due", (s) => [time(s.last ?? undefined), " ", s.last_state && stateBadge(s.last_state)]],
     status.allow_actions && ["", scheduleButtons, "buttons"],
   ], all.slice(schedulePage * schedulesPerPage, (schedulePage + 1) * schedulesPerPage), (s) => s.name),
   paging("schedules", schedulePage, schedulePage < last, all.length));

@@ -145,7 +145,7 @@ const connectionTable = (list) => table([
 function userPanels(name) {
   const question = `Close all connections of “${name}” on every node? The clients will not reconnect by themselves, but the user can connect again.`;
   const all = name !== "" && boundButton("Disconnect all", `of ${name}`, question,
-    { card: hub(), action: "disconnect user", arg: name, node: nodeWith(hub()) });
+    { card: hub(), action: "disconnect user", arg: name, node: nodeWith(hub()) }, { relayed: true });
   return [panel(name ? `Connections of ${name}` : "Anonymous connections", [all],
     connections.view("There is no connection.", () => connectionTable(connections)))];
 }

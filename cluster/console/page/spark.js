@@ -69,5 +69,5 @@ export function sparkline(id) {
   if (rates.some((r) => r < 0)) return [plot("spark", values, Math.min(...values))];
   const recent = rates.slice(-5);
   const mean = recent.reduce((a, b) => a + b) / recent.length;
-  return [el("span", { class: "rate" }, rate(mean)), plot("spark", rates, Math.min(...rates))];
+  return [el("span", { class: "rate" }, `(${rate(mean)})`), plot("spark", rates, Math.min(...rates))];
 }

@@ -62,7 +62,7 @@ export function setStatus(next) {
  */
 export function nodeName(id) {
   const node = status.nodes.find((n) => n.id === id);
-  if (!node?.name) return `${id.slice(0, 13)}…`;
+  if (!node?.name) return id.length > 13 ? `${id.slice(0, 13)}…` : id;
   const namesakes = status.nodes.filter((n) => n !== node && n.name === node.name && (isDown(node) || n.state !== "left"));
   if (namesakes.length === 0) return node.name;
   const port = node.addr.slice(node.addr.lastIndexOf(":")); // empty if it links only through the database

@@ -67,8 +67,9 @@ export function renderView() {
   }));
   const section = sectionOf(view);
   for (const name of sections.keys()) $(`${name}-view`).hidden = name !== view || !section;
-  if (opened !== view + location.hash) {
-    opened = view + location.hash;
+  if (opened !== `${view} ${location.hash}`) {
+    if (opened && !opened.startsWith(`${view} `)) $("meta").replaceChildren(); // a result belongs to its view
+    opened = `${view} ${location.hash}`;
     nextPoll = 0;
     visit++;
     section?.open?.();

@@ -101,11 +101,14 @@ export function table(wanted, rows, key) {
  * @param {string} subject names the argument, for screen readers
  * @param {string} question
  * @param {{card: string, action: string, arg: string, node?: string}} action
+ * @param {{relayed?: boolean, jobs?: string}} [options] relayed is as for runOnNodes, and jobs is the
+ *   address of the jobs that the action adds
  */
-export const boundButton = (label, subject, question, action) => status.allow_actions &&
-  button(label, { "aria-label": `${label} ${subject}`, "data-question": question, "data-request": JSON.stringify(action) });
+export const boundButton = (label, subject, question, action, options = {}) => status.allow_actions && button(label,
+  { "aria-label": `${label} ${subject}`, "data-question": question, "data-request": JSON.stringify({ action, ...options }) });
 
 onClick("button[data-request]", async ({ textContent, dataset: { question = "", request = "" } }) => {
-  const action = JSON.parse(request);
-  if (await confirm(question, { verb: `Yes, ${textContent?.toLowerCase()}` })) await runOnNodes(action.action, "action", action);
+  const { action, relayed, jobs } = JSON.parse(request);
+  if (!await confirm(question, { verb: `Yes, ${textContent?.toLowerCase()}` })) return;
+  await runOnNodes(action.action, "action", action, { relayed, link: jobs && el("a", { href: jobs }, "Show the job") });
 });

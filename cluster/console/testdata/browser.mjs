@@ -62,7 +62,7 @@ await has(page, "(secret)");
 await visit(page, "database");
 await page.reload(); // the address keeps the view
 await page.locator(".spark").first().waitFor();
-await has(page, "/s");
+await has(page, "/s)");
 
 // Keyboard alone: skip link, then on to a button; the dialog opens with Enter, and closes with Escape.
 await page.keyboard.press("Tab");

@@ -93,6 +93,9 @@ func (d *doctor) sorted() []Finding {
 	return d.list
 }
 
+// NoResponse begins the text of the finding about a server that could not be examined.
+const NoResponse = "does not respond: "
+
 // examineAll queries every server, so that ports and clocks are seen from both sides.
 func (s *Server) examineAll(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
@@ -113,13 +116,19 @@ func (s *Server) examineAll(ctx context.Context) []Finding {
 		wg.Go(func() {
 			var err error
 			if lists[i], err = cluster.RequestJSON[[]Finding](ctx, s.node, id, doctorTopic, struct{}{}); err != nil {
-				lists[i] = []Finding{{Node: names[id], Area: "cluster", Level: findingFail, Text: "does not respond: " + err.Error(), Remedy: "look at its log"}}
+				lists[i] = []Finding{{Node: names[id], Area: "cluster", Level: findingFail, Text: NoResponse + err.Error(), Remedy: "look at its log"}}
 			}
 		})
 	}
 	wg.Wait()
 
 	all := slices.Concat(lists...)
+	for _, status := range s.node.Status().Members {
+		if m := status.Member; !slices.Contains(ids, m.ID) {
+			text := NoResponse + "its state is " + string(m.State)
+			all = append(all, Finding{Node: m.Name, Area: "cluster", Level: findingFail, Text: text, Remedy: "look at its log"})
+		}
+	}
 	slices.SortStableFunc(all, func(a, b Finding) int { return strings.Compare(a.Node, b.Node) })
 	return all
 }

@@ -31,8 +31,11 @@ func (p *Proof) Check(context.Context) error {
 		return ErrClosed
 	}
 	fault := p.storageFaultLocked()
-	if p.wrongStore != nil || (fault == nil && !p.firstRoundDone) {
-		return health.Failure(cmp.Or(p.wrongStore, errNotProbed), remedyShared)
+	if p.wrongStore != nil {
+		return health.Failure(p.wrongStore, remedyShared)
+	}
+	if fault == nil && !p.firstRoundDone {
+		return health.Starting(errNotProbed, "wait a moment: this node has just started")
 	}
 
 	var warning error
@@ -44,7 +47,7 @@ func (p *Proof) Check(context.Context) error {
 		case err != nil:
 			warning = health.Warning(err, "check that member's status for the cause")
 		case !p.established && !p.admitted && p.awaitsPeerLocked(id, peer):
-			return health.Failure(fmt.Errorf("filestore: member %s has not yet reported whether it sees this store", id), "wait a moment; if this persists, check that member's log")
+			return health.Starting(fmt.Errorf("filestore: member %s has not yet reported whether it sees this store", id), "wait a moment; if this persists, check that member's log")
 		case peer.err != nil && !peer.shared && warning == nil:
 			warning = health.Warning(peer.err, "see why that member does not respond")
 		}

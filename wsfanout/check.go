@@ -96,8 +96,8 @@ func (h *Hub) check() error {
 		return health.Failure(errors.New("wsfanout: hub is not running"),
 			"call Run")
 	case h.proto.node == nil:
-		return health.Failure(errors.New("wsfanout: membership has not settled"),
-			"run the transport's node and check its status")
+		return health.Starting(errors.New("wsfanout: membership has not settled"),
+			"wait a moment; if this persists, run the transport's node and check its status")
 	case h.admission.suspended.Load():
 		return health.Failure(errors.New("wsfanout: the cluster node is not serving"),
 			"check the node's status; clients are sent to other nodes meanwhile")

@@ -75,7 +75,7 @@ func (c CardStatus) line() string { return readiness.Result{Name: c.Name}.Line(c
 // classify returns the level, message and remedy of an error from a Check.
 func classify(err error) (level, text, remedy string) {
 	level = "red"
-	if health.IsWarning(err) {
+	if health.IsWarning(err) || health.IsStarting(err) {
 		level = "amber"
 	}
 	return level, err.Error(), health.Remedy(err)
@@ -272,7 +272,7 @@ func nodeStatusOf(m cluster.MemberStatus, redact redactor) NodeStatus {
 		Version:       m.Member.Version,
 		SchemaVersion: m.Member.Schema,
 		State:         fmt.Sprint(m.Member.State),
-		Level:         fmt.Sprint(m.Level),
+		Level:         "green",
 		Started:       m.Member.Started,
 		LastSeen:      m.Member.LastSeen,
 		ClockOffset:   m.Member.ClockOffset.Seconds(),
@@ -283,7 +283,10 @@ func nodeStatusOf(m cluster.MemberStatus, redact redactor) NodeStatus {
 	}
 
 	for _, r := range m.Reasons {
-		out.Reasons = append(out.Reasons, Reason{r.Code, r.Level.String(), redact.text(r.Text), redact.text(r.Remedy)})
+		if r.Code == cluster.CodeStarting { // The node is not ready, but nothing has failed.
+			r.Level = cluster.Amber
+		}
+		out.add(Reason{r.Code, r.Level.String(), redact.text(r.Text), redact.text(r.Remedy)})
 	}
 	return out
 }

@@ -16,10 +16,22 @@ func Warning(err error, remedy string) error {
 	return &checkError{err: err, remedy: remedy, warning: true}
 }
 
+// Starting is a Failure that every start passes through, and that ends by itself.
+func Starting(err error, remedy string) error {
+	return &checkError{err: err, remedy: remedy, starting: true}
+}
+
+// IsStarting reports whether err is from Starting.
+func IsStarting(err error) bool {
+	e, ok := errors.AsType[*checkError](err)
+	return ok && e.starting
+}
+
 type checkError struct {
-	err     error
-	remedy  string
-	warning bool
+	err      error
+	remedy   string
+	warning  bool
+	starting bool
 }
 
 func (e *checkError) Error() string  { return e.err.Error() }

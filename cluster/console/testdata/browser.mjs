@@ -102,7 +102,7 @@ const [download] = await Promise.all([page.waitForEvent("download"), page.getByR
 assert.match(download.suggestedFilename(), /^bundle-.*\.zip$/);
 
 await page.goto(STARTING);
-await page.locator("#problems .red", { hasText: "node0-starting" }).waitFor();
+await page.locator("#problems .amber", { hasText: "node0-starting" }).waitFor();
 await shot(page, "starting");
 const background = (page) => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
 const light = await background(page);

@@ -229,7 +229,7 @@ func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.U
 		return
 	}
 
-	if !s.passwordIs(w, r, user.Name, user.Password, in.Current, http.StatusForbidden, "the present password is another one") {
+	if !s.passwordIs(w, r, user.Name, user.Password, in.Current, http.StatusForbidden, "the current password is wrong") {
 		return
 	}
 	hash, ok := s.hash(w, r, in.New)

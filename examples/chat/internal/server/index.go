@@ -2,11 +2,13 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"path"
 	"strings"
 	"time"
 
@@ -95,7 +97,7 @@ func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) err
 	return nil
 }
 
-// textOf returns the beginning of a text or JSON file, and "" for any other file.
+// textOf returns the name of a file, followed by its beginning if it is text or JSON.
 func (s *Server) textOf(ctx context.Context, f store.Unindexed) (string, error) {
 	file, err := s.files.Open(ctx, f.Name)
 	if err != nil {
@@ -103,9 +105,10 @@ func (s *Server) textOf(ctx context.Context, f store.Unindexed) (string, error) 
 	}
 	defer file.Close()
 
+	name := cmp.Or(file.Object().Filename(), path.Base(f.Name))
 	if kind := file.Object().ContentType; !strings.HasPrefix(kind, "text/") && kind != "application/json" {
-		return "", nil
+		return name, nil
 	}
 	text, err := io.ReadAll(io.LimitReader(file, indexBytes))
-	return string(bytes.ReplaceAll(bytes.ToValidUTF8(text, []byte(" ")), []byte{0}, []byte(" "))), err
+	return name + "\n" + string(bytes.ReplaceAll(bytes.ToValidUTF8(text, []byte(" ")), []byte{0}, []byte(" "))), err
 }

@@ -60,4 +60,9 @@ func TestFilesAreFoundByTheirWords(t *testing.T) {
 	require.NoError(t, os.Rename(away, file))
 	index("succeeded")
 	require.Equal(t, "broken notes", find())
+
+	send("named", "harbour.bin", "application/octet-stream", "")
+	require.Equal(t, "named broken notes", find())
+	index("succeeded")
+	require.Equal(t, "named broken notes", find())
 }

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jmoiron/sqlx"
+	"golang.org/x/text/unicode/norm"
 )
 
 // Room is a public room, which all users may enter, or a direct room of two users.
@@ -146,20 +148,26 @@ func (s *Store) Room(ctx context.Context, id string) (Room, error) {
 	return r, err
 }
 
-// CreateRoom adds a public room, or returns ErrTaken. It returns ErrFull if there are MaxRooms
-// already, or if the number that the user has created has reached most.
+// CreateRoom adds a public room, or returns ErrTaken if there is one of that name in any case. It
+// returns ErrFull if there are MaxRooms already, or if the number that the user has created has
+// reached most.
 func (s *Store) CreateRoom(ctx context.Context, name string, by User, most int) (Room, error) {
-	r := Room{ID: uuid.NewString(), Name: name}
+	// The ID follows from the name, so the primary key decides between two users who create it at
+	// once. The IDs of older rooms do not, so their names are compared too.
+	r := Room{ID: uuid.NewSHA1(uuid.Nil, []byte(folded(name))).String(), Name: name}
 	err := s.withUserLocked(ctx, by.ID, func(tx *sqlx.Tx, _ User) error {
-		var all, mine, same int
-		row := tx.QueryRowxContext(ctx, tx.Rebind(`SELECT COUNT(*), COUNT(CASE WHEN creator=? THEN 1 END), COUNT(CASE WHEN name=? THEN 1 END) FROM chat_rooms`), by.Name, name)
-		if err := row.Scan(&all, &mine, &same); err != nil {
+		var names []string
+		if err := tx.SelectContext(ctx, &names, `SELECT name FROM chat_rooms`); err != nil {
+			return err
+		}
+		var mine int
+		if err := tx.GetContext(ctx, &mine, tx.Rebind(`SELECT COUNT(*) FROM chat_rooms WHERE creator=?`), by.Name); err != nil {
 			return err
 		}
 		switch {
-		case same > 0:
+		case slices.ContainsFunc(names, func(other string) bool { return folded(other) == folded(name) }):
 			return ErrTaken
-		case all >= MaxRooms || mine >= most:
+		case len(names) >= MaxRooms || mine >= most:
 			return ErrFull
 		}
 
@@ -175,6 +183,9 @@ func (s *Store) CreateRoom(ctx context.Context, name string, by User, most int) 
 	})
 	return r, err
 }
+
+// folded returns the form in which the names of rooms are compared. Databases disagree on case.
+func folded(name string) string { return norm.NFC.String(strings.ToLower(name)) }
 
 // Direct returns the direct room of two users, and creates it if they have none.
 func (s *Store) Direct(ctx context.Context, one, two string) (Room, error) {

@@ -11,9 +11,9 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Search finds the newest messages whose text, or whose attached text file, has all the words of
-// text, each as the beginning of a word, or on MySQL anywhere in one. It searches one room, or all
-// that the user may enter if room is empty.
+// Search finds the newest messages whose text, or whose attached file in its name and text, has all
+// the words of text, each as the beginning of a word, or on MySQL anywhere in one. It searches one
+// room, or all that the user may enter if room is empty.
 func (s *Store) Search(ctx context.Context, user, room, text string, limit int) ([]Message, error) {
 	return s.SearchAfter(ctx, 0, user, room, text, limit)
 }
@@ -35,15 +35,16 @@ func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text s
 		return list, nil
 	}
 
+	named, patterns := unindexedNamed(words)
 	var match string // of chat_messages, and of chat_file_texts
 	var args []any
 	switch s.driver {
 	case "sqlite":
-		match = `seq IN (SELECT rowid FROM chat_search WHERE chat_search MATCH ? AND rowid>? UNION ALL SELECT rowid FROM chat_file_texts WHERE chat_file_texts MATCH ?)`
+		match = `seq IN (SELECT rowid FROM chat_search WHERE chat_search MATCH ? AND rowid>? UNION ALL SELECT rowid FROM chat_file_texts WHERE chat_file_texts MATCH ?` + named + `)`
 		args = append(args, `"`+strings.Join(words, `"* "`)+`"*`)
 	case "postgres":
 		const has = ` WHERE ` + postgresTerms + ` @@ to_tsquery('simple', ?)`
-		match = `seq IN (SELECT seq FROM chat_messages` + has + ` AND seq>? UNION ALL SELECT seq FROM chat_file_texts` + has + `)`
+		match = `seq IN (SELECT seq FROM chat_messages` + has + ` AND seq>? UNION ALL SELECT seq FROM chat_file_texts` + has + named + `)`
 		args = append(args, postgresQuery(words))
 	default:
 		likes := make([]string, len(words))
@@ -52,15 +53,15 @@ func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text s
 			args = append(args, "%"+w+"%")
 		}
 		has := strings.Join(likes, " AND ")
-		match = `(` + has + ` AND seq>? OR seq IN (SELECT seq FROM chat_file_texts WHERE ` + has + `))`
+		match = `(` + has + ` AND seq>? OR seq IN (SELECT seq FROM (SELECT seq FROM chat_file_texts WHERE ` + has + named + `) AS files))`
 		if after > 0 { // This form reads only the newest messages. The other one can stop at the limit.
 			match = `seq IN (SELECT seq FROM (SELECT seq FROM chat_messages WHERE ` + has +
-				` AND seq>? UNION SELECT seq FROM chat_file_texts WHERE ` + has + `) AS found)`
+				` AND seq>? UNION SELECT seq FROM chat_file_texts WHERE ` + has + named + `) AS found)`
 		}
 	}
 
 	// match has the words twice, for messages and for files, and the number between them.
-	args = slices.Concat(args, []any{after}, args)
+	args = slices.Concat(args, []any{after}, args, patterns)
 
 	if room != "" {
 		match += ` AND room=?`
@@ -72,6 +73,21 @@ func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text s
 	query := fmt.Sprintf(`SELECT %s FROM chat_messages WHERE %s ORDER BY seq DESC LIMIT ?`, columns, match)
 	err := s.db.Search().SelectContext(ctx, &list, s.db.Master().Rebind(query), append(args, limit)...)
 	return list, err
+}
+
+// unindexedNamed returns a UNION of the messages whose file is not in the index yet, but has all the
+// words in its name. It reads the name from the end of the key, which keeps only ASCII.
+func unindexedNamed(words []string) (union string, patterns []any) {
+	union = ` UNION ALL SELECT m.seq FROM chat_files f JOIN chat_messages m ON m.id=f.message WHERE f.indexed=0`
+	for _, word := range words {
+		if len(word) != utf8.RuneCountInString(word) {
+			return "", nil
+		}
+		// After the replacements, a dash precedes each word of the name.
+		union += ` AND REPLACE(REPLACE(REPLACE(LOWER(f.name), '.', '-'), '_', '-'), '/', '/-') LIKE ?`
+		patterns = append(patterns, "%/%/%/%-"+strings.ToLower(word)+"%")
+	}
+	return union, patterns
 }
 
 // postgresTerms must equal the expression of the indexes in 0004_terms.sql.

@@ -70,3 +70,28 @@ func TestSearchInFiles(t *testing.T) {
 		find("ann", "late")
 	})
 }
+
+func TestAFileIsFoundByItsNameBeforeItIsIndexed(t *testing.T) {
+	each(t, func(t *testing.T, s *store.Store) {
+		const key = "uploads/2026-03/0a1b2c3d-aaaa-bbbb-cccc-000000000000/Harbour_plan-v2.PDF"
+		require.NoError(t, s.AddFile(t.Context(), key, "ann"))
+		with, err := s.Direct(t.Context(), "ann", "ben")
+		require.NoError(t, err)
+		m := say(t, s, with.ID, "ann", "m1", "", key)
+
+		for text, want := range map[string]int{
+			"harb": 1, "PLAN pdf": 1, "Harbour_plan-v2.PDF": 1,
+			"arbour": 0, "plan x": 0, "plan é": 0, "uploads": 0, "2026": 0, "03": 0, "aaaa": 0,
+		} {
+			for _, after := range []int64{0, m.Seq} {
+				list, err := s.SearchAfter(t.Context(), after, "ben", "", text, 10)
+				require.NoError(t, err)
+				require.Len(t, list, want, text)
+			}
+		}
+
+		list, err := s.Search(t.Context(), "eve", "", "harb", 10)
+		require.NoError(t, err)
+		require.Empty(t, list)
+	})
+}

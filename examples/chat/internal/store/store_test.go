@@ -132,8 +132,10 @@ func TestRooms(t *testing.T) {
 		ann, ben, eve := user(t, s, "ann"), user(t, s, "ben"), user(t, s, "eve")
 		plans, err := s.CreateRoom(ctx, "Plans", ann, 1)
 		require.NoError(t, err)
-		_, err = s.CreateRoom(ctx, "Plans", ben, 1)
-		require.ErrorIs(t, err, store.ErrTaken)
+		for _, name := range []string{"Plans", "PLANS", "lobby"} {
+			_, err = s.CreateRoom(ctx, name, ben, 1)
+			require.ErrorIs(t, err, store.ErrTaken, name)
+		}
 		_, err = s.CreateRoom(ctx, "More", ann, 1)
 		require.ErrorIs(t, err, store.ErrFull)
 

@@ -24,7 +24,7 @@ async function answerOf(r, path) {
   const answer = r.status === 204 ? null : await r.json().catch(() => null);
   if (r.ok) return answer;
   if (r.status === 401 && path !== "/api/v4/users/login") session.ended();
-  const f = new Failure(r.status, answer?.message ?? `the server answered ${r.status}`);
+  const f = new Failure(r.status, answer?.message ?? (r.status >= 502 ? "no server responds just now: try again" : `the server answered ${r.status}`));
   f.after = Number(r.headers.get("Retry-After")) * 1000;
   throw f;
 }

@@ -61,7 +61,7 @@ async function enter(user) {
   for (const o of outboxes.values()) o.resume();
   awake.watch(live);
   extensions.load(me);
-  open(current ?? rooms.get(decodeURIComponent(location.hash.slice(1))) ?? rooms.values().next().value);
+  open(current ?? linkedRoom() ?? rooms.values().next().value);
 }
 
 // leave shows the door. What was written and not sent is kept for the same user.
@@ -212,6 +212,9 @@ function open(room) {
   if (matchMedia("(min-width: 721px)").matches) $("text").focus();
 }
 
+const linkedRoom = () => [...rooms.values()].find((r) => location.hash === `#${encodeURIComponent(r.id)}`);
+window.addEventListener("hashchange", () => open(linkedRoom()));
+
 async function presence() {
   const room = current;
   if (!room || !live || document.hidden) return;
@@ -248,7 +251,10 @@ document.querySelector(".talk").addEventListener("click", () => menu(false));
 
 const openNew = (r) => open(addRoom(r));
 dialogs.setUp({ open: openNew, user: () => me, demo: () => demo, leave: restart });
-const write = (username) => call("POST", "/api/v4/directs", { username }).then(openNew, (e) => status(e.message));
+const write = (username) => call("POST", "/api/v4/directs", { username }).then(openNew, (e) => {
+  current.notes.push({ after: current.newest, text: `The messages with ${username} were not opened: ${e.message}` });
+  draw(true);
+});
 
 // Writing.
 

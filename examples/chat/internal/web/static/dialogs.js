@@ -45,7 +45,7 @@ export function setUp({ open, user, demo, leave }) {
   });
 
   const settings = dialog("settings", async () => {
-    if ($("password-new").value !== $("password-again").value) throw new Error("the new password is written in two ways");
+    if ($("password-new").value !== $("password-again").value) throw new Error("the two new passwords differ");
     await call("PUT", "/api/v4/users/me/password", { current: $("password-now").value, new: $("password-new").value });
     $("settings-form").reset();
     $("settings-done").textContent = "Changed. All your other devices are signed out.";

@@ -1,10 +1,10 @@
 // The page's parts without a browser. Run by web_test.go in a folder with the static files.
 import assert from "node:assert/strict";
-import { session } from "./api.js";
+import { session, upload } from "./api.js";
 import { Ledger } from "./ledger.js";
 import { Outbox } from "./outbox.js";
 import { Room } from "./room.js";
-import { fileName, splitLinks } from "./text.js";
+import { fileName, sizeText, splitLinks } from "./text.js";
 
 for (const parts of [
   ["see ", "https://x.test/Go_(game)", "."],
@@ -134,4 +134,20 @@ const m = (n, over = {}) => ({ id: `m${n}`, room: "r", client: "c", n, seq: n, a
   assert.equal(ended, 1);
   box.resume();
   await until(() => fifth.state === "");
+}
+
+// An upload is not repeated if the file is too large or cannot be read.
+{
+  let posts = 0;
+  globalThis.fetch = async (path, { method }) => {
+    if (method === "POST") posts++;
+    return Response.json({ max_file_size: 1536, key: "k" });
+  };
+  const fail = () => assert.fail("it was repeated");
+  assert.equal((await upload(new File([new Uint8Array(1536)], "a"), fail)).key, "k");
+  await assert.rejects(upload(new File([new Uint8Array(1537)], "a"), fail), /larger than 1\.5 KiB/);
+  const folder = { name: "a", slice: () => ({ arrayBuffer: () => Promise.reject(new Error("not a file")) }) };
+  await assert.rejects(upload(folder, fail), /cannot be read/);
+  assert.equal(posts, 1);
+  assert.deepEqual([1023, 104857600].map(sizeText), ["1023 bytes", "100 MiB"]);
 }

@@ -153,18 +153,11 @@ func red(t *testing.T, url, token string) string {
 // Three pages on three nodes in a real browser, and the console; the leader is killed, and nobody
 // misses or sees twice.
 func TestBrowser(t *testing.T) {
-	chromium, err := exec.LookPath("chromium")
-	lab.Need(t, "Chromium", err)
-	_, err = exec.LookPath("node")
-	lab.Need(t, "Node.js", err)
-	playwright, err := filepath.Abs("../../../../.cache/browser/node_modules/playwright-core")
-	require.NoError(t, err)
-	_, err = os.Stat(playwright)
-	lab.Need(t, "playwright-core (scripts/setup)", err)
+	env := browserEnv(t)
 	// The test runs alone, because the proxy cuts the requests of a node that is slow.
 	c := launch(t)
 	cmd := exec.CommandContext(t.Context(), "node", "testdata/browser.mjs")
-	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+c.URL(), "CONSOLE="+c.ConsoleURL(), "NODES=3", "PLAYWRIGHT="+playwright)
+	cmd.Env = append(env, "URL="+c.URL(), "CONSOLE="+c.ConsoleURL(), "NODES=3")
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	require.NoError(t, err)

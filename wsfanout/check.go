@@ -35,6 +35,11 @@ func (t *failoverTimer) observe(leaderless int, now time.Duration) bool {
 	return t.hadAllLeaders && now-t.leaderlessSince < failoverTimeout
 }
 
+// starting reports whether the leaderless partitions can still be explained by this node's start.
+func (t *failoverTimer) starting(now time.Duration) bool {
+	return !t.hadAllLeaders && now-t.leaderlessSince < failoverTimeout
+}
+
 // Check returns nil if this node is serving. Its errors include a remedy. During a failover the
 // error is only a warning, because all nodes report it at once and a proxy must not drop them all.
 func (h *Hub) Check(ctx context.Context) error {
@@ -125,6 +130,9 @@ func (h *Hub) check() error {
 		const remedy = "wait for the failover; if it takes long, check the membership"
 		if failingOver || outlastsPeak {
 			return health.Warning(err, remedy)
+		}
+		if h.failover.starting(h.now()) {
+			return health.Starting(err, "wait a moment: this node has just started")
 		}
 		return health.Failure(err, remedy)
 	}

@@ -45,8 +45,8 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 }
 
 // Act runs an action. It returns the result of each node that should run it, by ID: the text of an
-// error, or "" for success. A node that is down has an error. After an error or a timeout the action
-// may have run.
+// error, or "" for success. A node that is down has an error. After an error or a timeout the
+// action may have run.
 func (c *Client) Act(ctx context.Context, action ActionRequest) (map[string]string, error) {
 	return c.results(ctx, "action", action)
 }

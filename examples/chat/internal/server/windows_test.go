@@ -9,7 +9,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/server"
 )
 
-// Outside the demo a browser has one session. The window of the previous user can do nothing with it.
+// Outside the demo a browser has one session. The previous user's window cannot use it.
 func TestAPageNeverActsAsAnotherUser(t *testing.T) {
 	t.Parallel()
 	s := start(t, config(t.TempDir()), server.Options{})

@@ -75,8 +75,8 @@ func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text s
 	return list, err
 }
 
-// unindexedNamed returns a UNION of the messages whose file is not in the index yet, but has all the
-// words in its name. It reads the name from the end of the key, which keeps only ASCII.
+// unindexedNamed returns a UNION of the messages whose file is not in the index yet, but has all
+// the words in its name. It reads the name from the end of the key, which keeps only ASCII.
 func unindexedNamed(words []string) (union string, patterns []any) {
 	union = ` UNION ALL SELECT m.seq FROM chat_files f JOIN chat_messages m ON m.id=f.message WHERE f.indexed=0`
 	for _, word := range words {

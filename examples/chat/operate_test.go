@@ -2,6 +2,9 @@ package main_test
 
 import (
 	"archive/zip"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -86,4 +90,21 @@ func operate(t *testing.T, servers []*process) {
 		}
 	}
 	require.Len(t, folders, 3, "a folder for each server")
+}
+
+// The server imitates the doctor's response for a cluster with a node that is down.
+func TestProbeNamesAServerThatItMissed(t *testing.T) {
+	doctor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode([]server.Finding{
+			{Node: "node1", Area: "database", Level: "ok", Text: "the master responds"},
+			{Node: "node2", Area: "cluster", Level: "warn", Text: "its clock is off"},
+			{Node: "node3", Area: "cluster", Level: "fail", Text: server.NoResponse + "its state is dead"},
+		})
+	}))
+	defer doctor.Close()
+
+	code, out, stderr := run(t, nil, "db", "probe", "-url", doctor.URL)
+	require.Equal(t, 2, code, "%s%s", out, stderr)
+	require.Contains(t, out, "node3")
+	require.NotContains(t, out, "node2")
 }

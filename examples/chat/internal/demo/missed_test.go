@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/examples/chat/internal/demo"
 	"github.com/nines-go/nines/internal/cli"
 )
@@ -53,6 +54,10 @@ func TestCommandsNameTheNodesThatTheyMiss(t *testing.T) {
 				require.NoError(t, c.Key(t.Context(), step.lose))
 				expect(cli.ExitFailed, "not reached: ")
 				require.Regexp(t, `\nmissing: node3 \S+: not reached: .*\n$`, bundle())
+				client := console.Client{URL: c.NodeURLs()[0] + program.Path, Token: c.Token()}
+				findings, err := client.Do(t.Context(), "doctor.json", nil)
+				require.NoError(t, err)
+				require.Regexp(t, `"node3"[^}]*does not respond`, string(findings))
 
 				require.NoError(t, c.Key(t.Context(), step.restore))
 				settled(t, c)

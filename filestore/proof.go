@@ -155,6 +155,9 @@ type Proof struct {
 
 	// The result of the last call of announce. It belongs to the goroutine of Run.
 	announced, announceFailed bool
+	// lacksID is set while the store has no ID although a member has published one. It belongs to the
+	// goroutine of Run.
+	lacksID error
 
 	// reused is the probe file that each round of probes overwrites. It belongs to the goroutine of
 	// Run, which changes it only while no probe is in flight.

@@ -42,7 +42,15 @@ func (p *Proof) handleProbe(ctx context.Context, from string, payload []byte) ([
 		return append([]byte{responseSum}, sum[:]...), nil
 	}
 
-	if fault := p.diagnoseReadError(ctx, err); fault != nil {
+	fault := p.diagnoseReadError(ctx, err)
+
+	// A joining peer would take a missing file for its own fault, although this node knows better.
+	if fault == nil && p.cfg.Cluster.Tag(from, establishedTag) == "" {
+		p.mu.Lock()
+		fault = p.wrongStore
+		p.mu.Unlock()
+	}
+	if fault != nil {
 		return append([]byte{responseStorageFault}, fault.Error()...), nil
 	}
 	return append([]byte{responseNotFound}, err.Error()...), nil

@@ -143,6 +143,29 @@ func TestCallsResumeOnceTheStoreIsRight(t *testing.T) {
 	})
 }
 
+func TestEmptyStoreStaysWrongAfterItsPeersHaveLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(fakecluster.Net)
+		shared := memstore.Open()
+		first := startAsInUse(t, n.Join("a"), shared, 0)
+		synctest.Wait()
+		empty := memstore.Open()
+		startAsInUse(t, n.Join("b"), empty, 0)
+		synctest.Wait()
+
+		require.NoError(t, first.Shutdown(t.Context()))
+		n.Leave("a")
+		time.Sleep(time.Minute)
+		requireRefusal(t, empty)
+
+		restarted := startAsInUse(t, n.Join("c"), shared, 0)
+		time.Sleep(time.Minute)
+		require.False(t, isUnready(restarted))
+		require.NoError(t, writeKey(t, shared))
+		requireRefusal(t, empty)
+	})
+}
+
 func TestOutageIsNotTakenForTheWrongStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := new(fakecluster.Net)

@@ -139,7 +139,7 @@ func (p *Proof) trackIO(call func() error) error {
 //
 // If the store has no ID, checkStoreID creates one, but only if no live member has published one.
 // Otherwise the cluster already has a store, and this one must be an empty mount point or the wrong
-// directory.
+// directory. It stays so after that member has left, because the cluster's files are still elsewhere.
 func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	p.mu.Lock()
 	known := p.storeID
@@ -155,9 +155,13 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		for _, other := range alive {
 			if tag := p.cfg.Cluster.Tag(other, idTag); other != p.cfg.Cluster.ID() && tag != "" {
-				return fmt.Errorf("%w: this store has no ID, member %s has one with ID %s: "+
+				p.lacksID = fmt.Errorf("%w: this store has no ID, member %s has one with ID %s: "+
 					"give all nodes the same directory or bucket", ErrNotShared, other, tag)
+				break
 			}
+		}
+		if p.lacksID != nil {
+			return p.lacksID
 		}
 		if known != "" {
 			return fmt.Errorf("%w: the store lost its ID", ErrNotShared)
@@ -179,6 +183,7 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 		return fmt.Errorf("%w: the store's ID was %s and is %s: it is another store than before", ErrNotShared, known, id)
 	}
 
+	p.lacksID = nil
 	p.mu.Lock()
 	p.storeID = id
 	p.mu.Unlock()

@@ -12,8 +12,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 
 	"github.com/nines-go/nines/internal/buildflags"
+	"github.com/nines-go/nines/internal/skip"
 )
 
 // A Tree is the source of a release.
@@ -28,6 +30,15 @@ type Tree struct {
 // List returns every release that scripts/release-tree lists, oldest first. It fails if the
 // checkout lacks the Git history. Callers must not modify the result.
 func List() ([]Tree, error) { return extract() }
+
+// Previous returns the newest release. It skips the test, or fails it with CI=true, if the checkout
+// lacks the Git history.
+func Previous(t testing.TB) Tree {
+	t.Helper()
+	trees, err := List()
+	skip.IfMissing(t, "the source of the previous release", err)
+	return trees[len(trees)-1]
+}
 
 var extract = sync.OnceValues(func() ([]Tree, error) {
 	root, err := output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines"))

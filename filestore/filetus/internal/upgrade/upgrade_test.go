@@ -51,45 +51,51 @@ var uploads = map[string]struct {
 	"complete":    {len(content), false, http.StatusNoContent},
 }
 
-func TestUploadsOfReleases(t *testing.T) {
-	source, err := filepath.Abs("testdata/server/main.go")
-	require.NoError(t, err)
-	trees, err := release.List()
-	lab.Need(t, "the source of the releases", err)
-	for _, tree := range trees {
-		if !tree.Has(module) {
-			continue
-		}
-		program := filepath.Join(t.TempDir(), "server")
-		require.NoError(t, tree.Build(module, program, source))
-		test := func(t *testing.T, newStorage func() storage) {
-			testUploads(t, program, newStorage())
-			if tree.Number >= 3 {
-				testRejections(t, program, newStorage())
-			}
-		}
-		t.Run(tree.Name+"/directory", func(t *testing.T) {
-			test(t, func() storage { return storage{Dir: t.TempDir()} })
+func TestUploadsOfThePreviousRelease(t *testing.T) {
+	program := buildServer(t, release.Previous(t))
+	test := func(t *testing.T, newStorage func() storage) {
+		testUploads(t, program, newStorage())
+		storage := newStorage()
+		requireRejections(t, storage.open(t), beginRejections(t, program, storage))
+	}
+
+	t.Run("directory", func(t *testing.T) {
+		test(t, func() storage { return storage{Dir: t.TempDir()} })
+	})
+	for name, start := range lab.ObjectStores() {
+		t.Run(name, func(t *testing.T) {
+			s := start(t)
+			newBucket := func() storage { return storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey} }
+			test(t, newBucket)
+			testLargeUploads(t, program, newBucket())
 		})
-		for name, start := range lab.ObjectStores() {
-			if name == "minio" || lab.AllEngines() {
-				t.Run(tree.Name+"/"+name, func(t *testing.T) {
-					s := start(t)
-					newBucket := func() storage { return storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey} }
-					test(t, newBucket)
-					testLargeUploads(t, program, newBucket(), tree.Number >= 3)
-				})
-			}
-		}
 	}
 }
 
-func testUploads(t *testing.T, program string, storage storage) {
+func buildServer(t *testing.T, tree release.Tree) (program string) {
+	source, err := filepath.Abs("testdata/server/main.go")
+	require.NoError(t, err)
+	program = filepath.Join(t.TempDir(), "server")
+	require.NoError(t, tree.Build(module, program, source))
+	return program
+}
+
+// startRelease starts the release's server on a storage.
+func startRelease(t *testing.T, program string, storage storage, args ...string) (_ node, kill func()) {
 	argument, err := json.Marshal(storage)
 	require.NoError(t, err)
-	process := release.Start(t, program, string(argument))
-	old, urls := node{t, process.ReadLine()}, map[string]string{}
-	for name, u := range uploads {
+	process := release.Start(t, program, append([]string{string(argument)}, args...)...)
+	return node{t, process.ReadLine()}, process.Kill
+}
+
+// beginUploads has the release leave its uploads in a crash. It returns their paths by name.
+func beginUploads(t *testing.T, program string, storage storage) (urls map[string]string) {
+	old, kill := startRelease(t, program, storage)
+	defer kill()
+
+	urls = map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(uploads)) {
+		u := uploads[name]
 		urls[name] = old.create(name, u.deferred)
 		if u.sent > 0 {
 			require.Equal(t, u.status, old.patch(urls[name], 0, u.sent), name)
@@ -99,23 +105,27 @@ func testUploads(t *testing.T, program string, storage storage) {
 		urls[name] = old.create(name, false)
 		require.Equal(t, http.StatusNoContent, old.patch(urls[name], 0, 5), name)
 	}
-	process.Kill()
+	return urls
+}
 
+func testUploads(t *testing.T, program string, storage storage) {
+	urls := beginUploads(t, program, storage)
+	old, _ := startRelease(t, program, storage)
+	continueUploads(t, storage.open(t), urls, old)
+}
+
+// continueUploads completes the uploads with the working tree. It shares one with the other node.
+func continueUploads(t *testing.T, store *filestore.Store, urls map[string]string, other node) {
 	var mu sync.Mutex
 	announced := map[string]filetus.Upload{}
-	store := storage.open(t)
-	cfg := filetus.Config{Store: store, BaseURL: "/files/", MaxSize: 1000, PartSize: 4}
+	cfg := configOn(store)
 	cfg.OnComplete = func(_ context.Context, u filetus.Upload) error {
 		mu.Lock()
 		defer mu.Unlock()
 		announced[path.Base(u.Key)] = u
 		return nil
 	}
-	handler, err := filetus.New(cfg)
-	require.NoError(t, err)
-	server := httptest.NewServer(handler)
-	defer server.Close()
-	current := node{t, server.URL}
+	current, handler := startCurrent(t, cfg)
 	removed, err := handler.Cleanup(t.Context())
 	require.NoError(t, err)
 	require.Zero(t, removed, "Cleanup removed uploads that can be resumed")
@@ -137,10 +147,9 @@ func testUploads(t *testing.T, program string, storage storage) {
 	}
 
 	// Old nodes keep running during an upgrade, so the versions take turns.
-	old = node{t, release.Start(t, program, string(argument)).ReadLine()}
 	require.Equal(t, http.StatusNoContent, current.patch(urls["shared"], 5, 11))
-	old.head(urls["shared"], 11)
-	require.Equal(t, http.StatusNoContent, old.patch(urls["shared"], 11, len(content)))
+	other.head(urls["shared"], 11)
+	require.Equal(t, http.StatusNoContent, other.patch(urls["shared"], 11, len(content)))
 	current.head(urls["shared"], len(content))
 	requireFile(t, store, "shared")
 
@@ -158,19 +167,34 @@ func testUploads(t *testing.T, program string, storage storage) {
 	require.Equal(t, want, got, "the calls of OnComplete")
 
 	require.Equal(t, http.StatusNoContent, current.do("DELETE", urls["cancelled"], "").StatusCode)
-	require.Equal(t, http.StatusNotFound, old.do("HEAD", urls["cancelled"], "").StatusCode)
+	require.Equal(t, http.StatusNotFound, other.do("HEAD", urls["cancelled"], "").StatusCode)
 	requireCleanup(t, cfg)
 	_, err = store.Stat(t.Context(), "done/abandoned")
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-// testRejections continues uploads that have replaced a file. The release has rejected one of them,
-// and has left the other undecided, with a claim and a copy of the earlier file.
-func testRejections(t *testing.T, program string, storage storage) {
-	argument, err := json.Marshal(storage)
+// configOn has a TTL that outlasts frozen uploads. Their times cannot be moved, because the stores
+// have a checksum of each state.
+func configOn(store *filestore.Store) filetus.Config {
+	const century = 100 * 365 * 24 * time.Hour
+	return filetus.Config{Store: store, BaseURL: "/files/", MaxSize: 1000, PartSize: 4, TTL: century}
+}
+
+func startCurrent(t *testing.T, cfg filetus.Config) (node, *filetus.Handler) {
+	handler, err := filetus.New(cfg)
 	require.NoError(t, err)
-	store, process := storage.open(t), release.Start(t, program, string(argument))
-	old, urls := node{t, process.ReadLine()}, map[string]string{}
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	return node{t, server.URL}, handler
+}
+
+// beginRejections leaves uploads that have replaced a file. The release has rejected one of them,
+// and has left the other undecided, with a claim and a copy of the earlier file.
+func beginRejections(t *testing.T, program string, storage storage) (urls map[string]string) {
+	old, kill := startRelease(t, program, storage)
+	defer kill()
+
+	store, urls := storage.open(t), map[string]string{}
 	for name, status := range map[string]int{
 		"rejected": http.StatusUnprocessableEntity, "undecided": http.StatusServiceUnavailable,
 	} {
@@ -179,41 +203,40 @@ func testRejections(t *testing.T, program string, storage storage) {
 		urls[name] = old.create(name, false)
 		require.Equal(t, status, old.patch(urls[name], 0, len(content)), name)
 	}
-	process.Kill()
-	requireFile(t, store, "undecided")
+	return urls
+}
 
-	handler, err := filetus.New(filetus.Config{
-		Store: store, BaseURL: "/files/", MaxSize: 1000,
-		OnComplete: func(_ context.Context, u filetus.Upload) error {
-			assert.Equal(t, "done/undecided", u.Key)
-			return filetus.Reject(http.StatusUnprocessableEntity, "the working tree rejects this file")
-		},
-	})
-	require.NoError(t, err)
-	server := httptest.NewServer(handler)
-	defer server.Close()
+// startRejecting starts a node of the working tree that rejects the file with the name.
+func startRejecting(t *testing.T, store *filestore.Store, name string) node {
+	cfg := configOn(store)
+	cfg.OnComplete = func(_ context.Context, u filetus.Upload) error {
+		assert.Equal(t, "done/"+name, u.Key)
+		return filetus.Reject(http.StatusUnprocessableEntity, "the working tree rejects this file")
+	}
+	current, _ := startCurrent(t, cfg)
+	return current
+}
+
+// requireRejections requires that both uploads end as rejected, and that the earlier files return.
+func requireRejections(t *testing.T, store *filestore.Store, urls map[string]string) {
+	requireFile(t, store, "undecided")
+	current := startRejecting(t, store, "undecided")
 	for name, url := range urls {
-		require.Equal(t, http.StatusUnprocessableEntity, node{t, server.URL}.patch(url, len(content), len(content)), name)
+		require.Equal(t, http.StatusUnprocessableEntity, current.patch(url, len(content), len(content)), name)
 		data, err := store.ReadFile(t.Context(), "done/"+name)
 		require.NoError(t, err)
 		require.Equal(t, "earlier", string(data), name)
 	}
 }
 
-// testLargeUploads lets the releases take turns on files that the bucket could join itself. If the
-// release stores the layout of the parts, the bucket must do so.
-func testLargeUploads(t *testing.T, program string, storage storage, hasLayout bool) {
-	argument, err := json.Marshal(storage)
-	require.NoError(t, err)
+// testLargeUploads lets the versions take turns on files, which the bucket must join itself.
+func testLargeUploads(t *testing.T, program string, storage storage) {
 	store := storage.open(t)
-	handler, err := filetus.New(filetus.Config{
+	old, _ := startRelease(t, program, storage, "default")
+	current, _ := startCurrent(t, filetus.Config{
 		Store: store, BaseURL: "/files/", MaxSize: 1 << 30,
 		OnCreate: func(_ *http.Request, u *filetus.Upload) error { u.Key = "done/large"; return nil },
 	})
-	require.NoError(t, err)
-	server := httptest.NewServer(handler)
-	defer server.Close()
-	old, current := node{t, release.Start(t, program, string(argument), "default").ReadLine()}, node{t, server.URL}
 
 	file := make([]byte, 11<<20)
 	cuts := []int{0, 3 << 20, 6 << 20, 7 << 20, len(file)}
@@ -230,9 +253,7 @@ func testLargeUploads(t *testing.T, program string, storage storage, hasLayout b
 				"Upload-Offset", strconv.Itoa(cuts[i]), "Content-Type", "application/offset+octet-stream")
 			require.Equal(t, http.StatusNoContent, res.StatusCode)
 		}
-		if hasLayout {
-			require.Less(t, store.Stats().BytesOut-before, int64(len(file)), "the node has read all parts")
-		}
+		require.Less(t, store.Stats().BytesOut-before, int64(len(file)), "the node has read all parts")
 		data, err := store.ReadFile(t.Context(), "done/large")
 		require.NoError(t, err)
 		require.Equal(t, sha256.Sum256(file), sha256.Sum256(data))

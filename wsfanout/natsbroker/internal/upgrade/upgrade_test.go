@@ -16,7 +16,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/upgrade/release"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
@@ -52,23 +51,22 @@ func burst(prefix string) (messages []message) {
 	return messages
 }
 
-func TestStreamOfReleases(t *testing.T) {
+func buildHub(t *testing.T, tree release.Tree) (program string) {
 	source, err := filepath.Abs("testdata/hub/main.go")
 	require.NoError(t, err)
-	trees, err := release.List()
-	skip.IfMissing(t, "the source of the releases", err)
-	for _, tree := range trees {
-		t.Run(tree.Name, func(t *testing.T) {
-			program := filepath.Join(t.TempDir(), "hub")
-			require.NoError(t, tree.Build("wsfanout/natsbroker", program, source))
-			testStream(t, program)
-		})
-	}
+	program = filepath.Join(t.TempDir(), "hub")
+	require.NoError(t, tree.Build("wsfanout/natsbroker", program, source))
+	return program
 }
 
-func testStream(t *testing.T, program string) {
-	dir := t.TempDir()
-	natsServer := serve(t, dir)
+// history is what a client of the release has received after its cursors.
+type history struct {
+	Cursors  map[string]string
+	Messages []client.Message
+}
+
+// writeStream has the release publish messages of every shape, and then crash.
+func writeStream(t *testing.T, program string, natsServer *server.Server) history {
 	old := startRelease(t, program, natsServer)
 	witness := listen(t, old.url, "ben", nil)
 	old.publish(plain("seen"))
@@ -83,23 +81,24 @@ func testStream(t *testing.T, program string) {
 		require.Equal(t, []string{m.ID, string(m.Data)}, []string{written[i].ID, string(written[i].Data)})
 	}
 
-	// Only the files of the stream survive.
 	require.NoError(t, witness.Close())
 	old.Kill()
-	natsServer.Shutdown()
-	natsServer.WaitForShutdown()
-	natsServer = serve(t, dir)
-	conn, err := nats.Connect(natsServer.ClientURL(), nats.Timeout(time.Minute))
-	require.NoError(t, err)
-	t.Cleanup(conn.Close)
-	current := startCurrent(t, conn)
+	return history{cursors, written}
+}
+
+// continueStream requires that a hub of the working tree has the history, and adds the message
+// "next". It returns that hub and its clients.
+func continueStream(t *testing.T, natsServer *server.Server, h history) (current *wsfanouttest.Server, ann, ben *wsfanouttest.Listener) {
+	cursors, written := h.Cursors, h.Messages
+	conn := dial(t, natsServer)
+	current = startCurrent(t, conn)
 	js, err := jetstream.New(conn)
 	require.NoError(t, err)
 	stream, err := js.Stream(t.Context(), "NINES")
 	require.NoError(t, err)
 	require.EqualValues(t, 500, stream.CachedInfo().Config.MaxMsgsPerSubject, "the release's setting")
 
-	ann, ben := listen(t, current.URL, "ann", cursors), listen(t, current.URL, "ben", cursors)
+	ann, ben = listen(t, current.URL, "ann", cursors), listen(t, current.URL, "ben", cursors)
 	require.Equal(t, written, ben.Wait(t, len(written)))
 	forAnn := slices.DeleteFunc(slices.Clone(written), func(m client.Message) bool { return m.ID == "not for ann" })
 	require.Equal(t, forAnn, ann.Wait(t, len(forAnn)))
@@ -109,17 +108,30 @@ func testStream(t *testing.T, program string) {
 	publish(t, current, plain("next"))
 	last, next := written[len(written)-1], ben.Wait(t, len(written)+1)[len(written)]
 	require.Equal(t, []any{"next", last.Epoch, last.Offset + 1}, []any{next.ID, next.Epoch, next.Offset})
+	return current, ann, ben
+}
+
+func TestStreamOfThePreviousRelease(t *testing.T) {
+	program, dir := buildHub(t, release.Previous(t)), t.TempDir()
+	natsServer := serve(t, dir)
+	h := writeStream(t, program, natsServer)
+
+	// Only the files of the stream survive.
+	natsServer.Shutdown()
+	natsServer.WaitForShutdown()
+	natsServer = serve(t, dir)
+	current, ann, ben := continueStream(t, natsServer, h)
 
 	// Old hubs keep running during an upgrade, so both versions append at once.
-	old = startRelease(t, program, natsServer)
-	onOld := listen(t, old.url, "ben", cursors)
+	old := startRelease(t, program, natsServer)
+	onOld := listen(t, old.url, "ben", h.Cursors)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { publish(t, current, burst("current ")...) })
 	old.publish(append(burst("old "), plain("next"))...)
 	wg.Wait()
 	old.publish(plain("last"))
-	total := len(written) + 2*len(burst("")) + 2
+	total := len(h.Messages) + 2*len(burst("")) + 2
 	all := ben.Wait(t, total)
 	require.Equal(t, "last", all[total-1].ID)
 	require.Equal(t, all, onOld.Wait(t, total))
@@ -139,6 +151,13 @@ func serve(t *testing.T, dir string) *server.Server {
 	})
 	require.True(t, s.ReadyForConnections(time.Minute))
 	return s
+}
+
+func dial(t *testing.T, s *server.Server) *nats.Conn {
+	conn, err := nats.Connect(s.ClientURL(), nats.Timeout(time.Minute))
+	require.NoError(t, err)
+	t.Cleanup(conn.Close)
+	return conn
 }
 
 func listen(t *testing.T, url, user string, cursors map[string]string) *wsfanouttest.Listener {

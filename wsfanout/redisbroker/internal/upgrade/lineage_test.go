@@ -14,40 +14,36 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/internal/hint"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
+	"github.com/nines-go/nines/wsfanout/redisbroker"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
-// firstWithLineage is the number of the first release that stores limits and a lineage in the
-// header of a log, and that takes part in roll calls. The tests of this file need that.
-const firstWithLineage = 5
+// One round of messages fits the limit that testdata/hub sets, and two do not. Entries are removed in
+// groups of an eighth of the limit, and each has some overhead.
+const round, size, maxBytes, fewest, most = 20, 1000, 32_000, 26, 32
 
-// Each version enforces a topic's limits on the entries that the other has recorded.
-func testLimits(t *testing.T, startOld starter) {
-	// One round of messages fits the limit that testdata/hub sets, and two do not. Entries are
-	// removed in groups of an eighth of the limit, and each has some overhead.
-	const round, size, maxBytes, fewest, most = 20, 1000, 32_000, 26, 32
-	addr := lab.Redis(t, "redis").Addr()
-	broker, old := openBroker(t, addr), startOld(t, addr)
-	publishOld := func(topic string) {
-		for range round {
-			old.run(command{Topic: topic, Data: make([]byte, size)})
-		}
+func publishRound(h hub, topic string) {
+	for range round {
+		h.run(command{Topic: topic, Data: make([]byte, size)})
 	}
-	retained := func(topic string) int {
-		log, err := broker.Read(timing.Context(t), topic, 0)
-		require.NoError(t, err)
-		return len(log.Entries)
-	}
-	requireTrimmed := func() {
-		t.Helper()
-		require.GreaterOrEqual(t, retained("bytes"), fewest)
-		require.LessOrEqual(t, retained("bytes"), most)
-	}
-	publishOld("bytes")
-	publishOld("age")
-	old.kill()
-	timing.Eventually(t, func() bool { return retained("age") == 1 }, "only the newest entry outlasts MaxAge")
-	require.Equal(t, round, retained("bytes"))
+}
+
+func retained(t *testing.T, broker *redisbroker.Broker, topic string) int {
+	log, err := broker.Read(timing.Context(t), topic, 0)
+	require.NoError(t, err)
+	return len(log.Entries)
+}
+
+func requireTrimmed(t *testing.T, broker *redisbroker.Broker) {
+	t.Helper()
+	require.GreaterOrEqual(t, retained(t, broker, "bytes"), fewest)
+	require.LessOrEqual(t, retained(t, broker, "bytes"), most)
+}
+
+// continueLimited requires that the working tree counts the release's round in the topic "bytes".
+func continueLimited(t *testing.T, addr string) {
+	broker := openBroker(t, addr)
+	require.Equal(t, round, retained(t, broker, "bytes"))
 
 	current := hubtest.Start(t, wsfanout.Config{Broker: openBroker(t, addr), Topic: func(string) wsfanout.TopicOptions {
 		return wsfanout.TopicOptions{MaxBytes: maxBytes}
@@ -56,11 +52,22 @@ func testLimits(t *testing.T, startOld starter) {
 		_, err := current.Hub.Publish(timing.Context(t), "bytes", make([]byte, size), nil)
 		require.NoError(t, err)
 	}
-	requireTrimmed()
+	requireTrimmed(t, broker)
+}
 
-	old = startOld(t, addr)
-	publishOld("bytes")
-	requireTrimmed()
+// Each version enforces a topic's limits on the entries that the other has recorded.
+func testLimits(t *testing.T, startOld starter) {
+	addr := lab.Redis(t, "redis").Addr()
+	broker, old := openBroker(t, addr), startOld(t, addr)
+	publishRound(old, "bytes")
+	publishRound(old, "age")
+	old.kill()
+	timing.Eventually(t, func() bool { return retained(t, broker, "age") == 1 }, "only the newest entry outlasts MaxAge")
+
+	continueLimited(t, addr)
+
+	publishRound(startOld(t, addr), "bytes")
+	requireTrimmed(t, broker)
 }
 
 // The release records a restart and a backup, which fills every fixed field of the header.

@@ -59,38 +59,27 @@ func burst(prefix string, n int) (messages []command) {
 	return messages
 }
 
-func TestRedisOfReleases(t *testing.T) {
-	source, err := filepath.Abs("testdata/hub/main.go")
-	require.NoError(t, err)
-	trees, err := release.List()
-	lab.Need(t, "the source of the releases", err)
-	for i, tree := range trees {
-		if !tree.Has(module) {
-			continue
-		}
-		t.Run(tree.Name, func(t *testing.T) {
-			program := filepath.Join(t.TempDir(), "hub")
-			require.NoError(t, tree.Build(module, program, source))
-			startOld := starterOf(program)
-			t.Run("topic", func(t *testing.T) { testTopic(t, startOld) })
-			t.Run("release revokes", func(t *testing.T) { testRevocations(t, startOld, startCurrent) })
-			t.Run("current revokes", func(t *testing.T) { testRevocations(t, startCurrent, startOld) })
-			t.Run("unseen release dies", func(t *testing.T) { testUnseenWriter(t, startOld, true) })
-			t.Run("unseen release returns", func(t *testing.T) { testUnseenWriter(t, startOld, false) })
-			if i+1 < firstWithLineage {
-				return
-			}
-			t.Run("limits", func(t *testing.T) { testLimits(t, startOld) })
-			t.Run("lineage", func(t *testing.T) { testLineage(t, startOld) })
-			t.Run("members", func(t *testing.T) { testMembers(t, startOld) })
-			t.Run("roll call", func(t *testing.T) { testRollCall(t, startOld) })
-		})
-	}
+func TestRedisOfThePreviousRelease(t *testing.T) {
+	startOld := starterOf(t, release.Previous(t))
+	t.Run("topic", func(t *testing.T) { testTopic(t, startOld) })
+	t.Run("release revokes", func(t *testing.T) { testRevocations(t, startOld, startCurrent) })
+	t.Run("current revokes", func(t *testing.T) { testRevocations(t, startCurrent, startOld) })
+	t.Run("unseen release dies", func(t *testing.T) { testUnseenWriter(t, startOld, true) })
+	t.Run("unseen release returns", func(t *testing.T) { testUnseenWriter(t, startOld, false) })
+	t.Run("limits", func(t *testing.T) { testLimits(t, startOld) })
+	t.Run("lineage", func(t *testing.T) { testLineage(t, startOld) })
+	t.Run("members", func(t *testing.T) { testMembers(t, startOld) })
+	t.Run("roll call", func(t *testing.T) { testRollCall(t, startOld) })
 }
 
-func testTopic(t *testing.T, startOld starter) {
-	addr := lab.Redis(t, "redis").Addr()
-	old := startOld(t, addr)
+// history is what a client of the release has received after its cursors.
+type history struct {
+	Cursors  map[string]string
+	Messages []client.Message
+}
+
+// writeTopic has the release publish messages of every shape.
+func writeTopic(t *testing.T, old hub) history {
 	for i := range 13 { // Above 1,250 entries, the log is trimmed and its header counts the removed.
 		old.run(burst(fmt.Sprint("early ", i, " "), 100)...)
 	}
@@ -107,11 +96,15 @@ func testTopic(t *testing.T, startOld starter) {
 		require.Equal(t, []string{m.ID, string(m.Data)}, []string{written[i].ID, string(written[i].Data)})
 	}
 
-	// Only Redis survives. The messages keep their epochs and offsets, which Centrifuge clients store.
 	require.NoError(t, witness.Close())
-	old.kill()
-	current := startCurrent(t, addr)
-	ann, ben := current.listen(t, "user=ann", cursors), current.listen(t, "user=ben", cursors)
+	return history{cursors, written}
+}
+
+// continueTopic requires that a hub of the working tree has the history, and adds the message "next".
+// The messages keep their epochs and offsets, which Centrifuge clients store.
+func continueTopic(t *testing.T, current hub, h history) (ann, ben *wsfanouttest.Listener) {
+	written := h.Messages
+	ann, ben = current.listen(t, "user=ann", h.Cursors), current.listen(t, "user=ben", h.Cursors)
 	require.Equal(t, written, ben.Wait(t, len(written)))
 	forAnn := slices.DeleteFunc(slices.Clone(written), func(m client.Message) bool { return m.ID == "not for ann" })
 	require.Equal(t, forAnn, ann.Wait(t, len(forAnn)))
@@ -121,17 +114,29 @@ func testTopic(t *testing.T, startOld starter) {
 	current.run(plain("next"))
 	last, next := written[len(written)-1], ben.Wait(t, len(written)+1)[len(written)]
 	require.Equal(t, []any{"next", last.Epoch, last.Offset + 1}, []any{next.ID, next.Epoch, next.Offset})
+	return ann, ben
+}
+
+func testTopic(t *testing.T, startOld starter) {
+	addr := lab.Redis(t, "redis").Addr()
+	old := startOld(t, addr)
+	h := writeTopic(t, old)
+
+	// Only Redis survives.
+	old.kill()
+	current := startCurrent(t, addr)
+	ann, ben := continueTopic(t, current, h)
 
 	// Old hubs keep running during an upgrade, so both versions append at once.
 	old = startOld(t, addr)
-	onOld := old.listen(t, "user=ben", cursors)
+	onOld := old.listen(t, "user=ben", h.Cursors)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { current.run(burst("current ", batch)...) })
 	old.run(append(burst("old ", batch), plain("next"))...)
 	wg.Wait()
 	old.run(plain("last"))
-	total := len(written) + 2*batch + 2
+	total := len(h.Messages) + 2*batch + 2
 	all := ben.Wait(t, total)
 	require.Equal(t, "last", all[total-1].ID)
 	require.Equal(t, all, onOld.Wait(t, total))
@@ -205,7 +210,13 @@ type hub struct {
 // A starter starts a hub on the Redis server at addr.
 type starter func(t *testing.T, addr string) hub
 
-func starterOf(program string) starter {
+// starterOf builds the hub of a release.
+func starterOf(t *testing.T, tree release.Tree) starter {
+	source, err := filepath.Abs("testdata/hub/main.go")
+	require.NoError(t, err)
+	program := filepath.Join(t.TempDir(), "hub")
+	require.NoError(t, tree.Build(module, program, source))
+
 	return func(t *testing.T, addr string) hub {
 		p := release.Start(t, program, addr)
 		return hub{url: p.ReadLine(), kill: p.Kill, run: func(commands ...command) {

@@ -21,12 +21,8 @@ func TestChatVersionIsNew(t *testing.T) {
 		defer c.stop(c.nodes...)
 		return c.status(t, v, c.nodes[0]).Nodes[0].Version
 	}
-	all := releases(t)
-	own := reportedBy(current)
-	for _, old := range all {
-		require.NotEqual(t, reportedBy(old), own, "release %s reports the same version: "+
-			"raise Version in examples/chat/internal/server/version.go", old.name)
-	}
+	require.NotEqual(t, reportedBy(previous(t)), reportedBy(current),
+		"the previous release reports the same version: raise Version in examples/chat/internal/server/version.go")
 }
 
 // status runs the status command of one version against a node, and checks that its exit status

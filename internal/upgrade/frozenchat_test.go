@@ -25,9 +25,7 @@ func TestFrozenChat(t *testing.T) {
 			"FileSettings":          object{"Directory": "files"},
 			"DataRetentionSettings": object{"EnableMessageDeletion": true, "MessageRetentionDays": 30},
 			"LogSettings":           object{"ConsoleJson": false},
-		}
-		if s.old.number >= 3 {
-			settings["ClusterSettings"] = object{"ReadOnlyConfig": false}
+			"ClusterSettings":       object{"ReadOnlyConfig": false},
 		}
 		require.NoError(s.t, os.WriteFile(c.nodes[0].config, toJSON(s.t, settings), 0o600))
 		require.NoError(s.t, os.Mkdir(filepath.Join(s.dir, "files"), 0o700))
@@ -37,10 +35,14 @@ func TestFrozenChat(t *testing.T) {
 	check := func(s scenario) {
 		var data chatData
 		frozen.ReadJSON(s.t, s.dir, dataFile, &data)
-		resume(chatIn(s), &data, current)
+
+		// The settings of 0.1.0 lack the permission to save them.
+		c := chatIn(s)
+		c.nodes[0].env = append(c.nodes[0].env, "NINES_CLUSTERSETTINGS_READONLYCONFIG=false")
+		resume(c, &data, current)
 	}
 
-	inPlaces(t, "chat", 1, inDatabases(), write, check)
+	inPlaces(t, "chat", inDatabases(), write, check)
 }
 
 // chatIn returns a single node that uses the directory and the database of a scenario. Its addresses

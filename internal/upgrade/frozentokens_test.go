@@ -25,11 +25,10 @@ func TestFrozenTokens(t *testing.T) {
 func testFrozenTokens(t *testing.T, driver string, db replicatedDatabase, advance string) {
 	folder, flags := "tokens/"+driver, createNote(driver, db)
 	if frozen.Requested() {
-		for _, old := range since(t, 1) {
-			s := newScenario(t, old, flags...)
-			s.run(old, "tokens/issue")
-			frozen.Save(t, folder, old.tree, s.dir)
-		}
+		old := previous(t)
+		s := newScenario(t, old, flags...)
+		s.run(old, "tokens/issue")
+		frozen.Save(t, folder, old.tree, s.dir)
 	}
 
 	db.Exec(master, advance)

@@ -9,15 +9,14 @@ import (
 
 func TestRestoredDirectory(t *testing.T) {
 	t.Parallel()
-	withEach(t, releases(t), func(t *testing.T, old *version) {
-		for _, restore := range []string{"cp -r saved/. store", "tar -C saved -c . | tar -C store -x"} {
-			s := newScenario(t, old)
-			s.run(old, "objects/write")
-			cmd := exec.Command("sh", "-ec", "mv store saved; mkdir store; "+restore)
-			cmd.Dir = s.dir
-			require.NoError(t, cmd.Run())
-			s.run(current, "objects/update")
-			s.run(current, "objects/reread")
-		}
-	})
+	old := previous(t)
+	for _, restore := range []string{"cp -r saved/. store", "tar -C saved -c . | tar -C store -x"} {
+		s := newScenario(t, old)
+		s.run(old, "objects/write")
+		cmd := exec.Command("sh", "-ec", "mv store saved; mkdir store; "+restore)
+		cmd.Dir = s.dir
+		require.NoError(t, cmd.Run())
+		s.run(current, "objects/update")
+		s.run(current, "objects/reread")
+	}
 }

@@ -75,42 +75,17 @@ func roundTrip(format string) func(scenario) {
 	}
 }
 
-// selected returns the servers on which a release is tested. By default, only the oldest release
-// that has a format runs on all of them. Later ones run on one server for each SQL dialect.
-func selected[T any](servers map[string]T, oldest bool) map[string]T {
-	if !oldest && !lab.AllEngines() {
-		delete(servers, "mysql8")
-	}
-	return servers
-}
-
-// forProtocols returns the databases for a test of how two versions work together, if other tests
-// open its tables on every server. One release runs in each SQL dialect, and the rest on PostgreSQL.
-func forProtocols(eachDialect bool) map[string]database {
-	if !eachDialect {
-		return map[string]database{"postgres": lab.Database}
-	}
-	return map[string]database{
-		"sqlite": lab.SQLite, "postgres": lab.Database, "mariadb": lab.MySQL, "mysql8": lab.MySQL8,
-	}
-}
-
-func onEachDatabase(t *testing.T, releases []*version, test func(scenario)) {
-	all := func(oldest bool) map[string]database { return selected(lab.Databases(), oldest) }
-	onDatabases(t, releases, all, test)
-}
-
-func onDatabases(t *testing.T, releases []*version, choose func(oldest bool) map[string]database, test func(scenario)) {
+// onEachDatabase runs a test beside the previous release on every database.
+func onEachDatabase(t *testing.T, test func(scenario)) {
 	t.Parallel()
-	withEach(t, releases, func(t *testing.T, old *version) {
-		for name, open := range choose(old == releases[0]) {
-			t.Run(name, func(t *testing.T) { onDatabase(t, old, open, test) })
-		}
-	})
+	for name, open := range lab.Databases() {
+		t.Run(name, func(t *testing.T) { onDatabase(t, open, test) })
+	}
 }
 
-func onDatabase(t *testing.T, old *version, open database, test func(scenario)) {
+func onDatabase(t *testing.T, open database, test func(scenario)) {
 	t.Parallel()
+	old := previous(t)
 	driver, dsn := open(t)
 	test(newScenario(t, old, "-driver", driver, "-dsn", dsn))
 }
@@ -118,20 +93,19 @@ func onDatabase(t *testing.T, old *version, open database, test func(scenario)) 
 // database creates an empty database.
 type database = func(testing.TB) (driver, dsn string)
 
-func onEachFileStore(t *testing.T, releases []*version, test func(scenario)) {
+func onEachFileStore(t *testing.T, test func(scenario)) {
 	t.Parallel()
-	withEach(t, releases, func(t *testing.T, old *version) {
-		t.Run("directory", func(t *testing.T) { test(newScenario(t, old)) })
-		for name, open := range lab.ObjectStores() {
-			t.Run(name, func(t *testing.T) {
-				server := open(t)
-				test(newScenario(t, old, "-s3", string(toJSON(t, object{
-					"Endpoint": server.Endpoint(), "Bucket": server.Bucket(),
-					"AccessKey": server.AccessKey, "SecretKey": server.SecretKey,
-				}))))
-			})
-		}
-	})
+	old := previous(t)
+	t.Run("directory", func(t *testing.T) { test(newScenario(t, old)) })
+	for name, open := range lab.ObjectStores() {
+		t.Run(name, func(t *testing.T) {
+			server := open(t)
+			test(newScenario(t, old, "-s3", string(toJSON(t, object{
+				"Endpoint": server.Endpoint(), "Bucket": server.Bucket(),
+				"AccessKey": server.AccessKey, "SecretKey": server.SecretKey,
+			}))))
+		})
+	}
 }
 
 // object is a JSON object.

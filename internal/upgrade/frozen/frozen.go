@@ -27,16 +27,6 @@ var freeze = flag.Bool("freeze", false, "save the data of the previous release; 
 // Requested reports whether the tests must first save what the previous release writes.
 func Requested() bool { return *freeze }
 
-// Writers returns the releases whose data is to be saved, from the one with the given number on.
-func Writers(t testing.TB, first int) []release.Tree {
-	if !Requested() {
-		return nil
-	}
-	trees, err := release.List()
-	check(t, err)
-	return trees[first-1:]
-}
-
 const extension = ".tar.gz"
 
 // An Archive is data that a release has written.

@@ -1,5 +1,6 @@
-// Package release builds programs from the source of earlier releases, for the upgrade tests of
-// every module. It has no outside dependency, so that it adds no requirement to a module.
+// Package release builds programs from the source of releases: the previous one for the upgrade
+// tests of every module, and any for the drills. It has no outside dependency, so that it adds no
+// requirement to a module.
 package release
 
 import (
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -29,37 +31,55 @@ type Tree struct {
 
 // List returns every release that scripts/release-tree lists, oldest first. It fails if the
 // checkout lacks the Git history. Callers must not modify the result.
-func List() ([]Tree, error) { return extract() }
+func List() ([]Tree, error) { return extractAll() }
 
-// Previous returns the newest release. It skips the test, or fails it with CI=true, if the checkout
-// lacks the Git history.
+// Previous returns the newest release, and extracts no other. It skips the test, or fails it with
+// CI=true, if the checkout lacks the Git history.
 func Previous(t testing.TB) Tree {
 	t.Helper()
-	trees, err := List()
+	tree, err := extractPrevious()
 	skip.IfMissing(t, "the source of the previous release", err)
-	return trees[len(trees)-1]
+	return tree
 }
 
-var extract = sync.OnceValues(func() ([]Tree, error) {
-	root, err := output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines"))
+var extractAll = sync.OnceValues(func() (trees []Tree, err error) {
+	root, dirs, err := releaseTree("all")
 	if err != nil {
 		return nil, err
 	}
-	dirs, err := output(exec.Command(filepath.Join(root, "scripts/release-tree"), "all"))
-	if err != nil {
-		return nil, err
-	}
-	var trees []Tree
+
 	for i, dir := range strings.Split(dirs, "\n") {
-		trees = append(trees, Tree{Name: filepath.Base(dir)[:7], Number: i + 1, Dir: dir, workingTree: root})
+		trees = append(trees, newTree(root, dir, i+1))
 	}
 	return trees, nil
 })
 
-// Has reports whether the release has the module in a directory such as "filestore/filetus".
-func (r Tree) Has(module string) bool {
-	_, err := os.Stat(filepath.Join(r.Dir, module, "go.mod"))
-	return err == nil
+var extractPrevious = sync.OnceValues(func() (Tree, error) {
+	root, dir, err := releaseTree()
+	if err != nil {
+		return Tree{}, err
+	}
+	_, count, err := releaseTree("count")
+	if err != nil {
+		return Tree{}, err
+	}
+
+	number, err := strconv.Atoi(count)
+	return newTree(root, dir, number), err
+})
+
+func newTree(root, dir string, number int) Tree {
+	return Tree{Name: filepath.Base(dir)[:7], Number: number, Dir: dir, workingTree: root}
+}
+
+// releaseTree runs scripts/release-tree, and returns the root of the working tree and the output.
+func releaseTree(args ...string) (root, out string, err error) {
+	root, err = output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines"))
+	if err != nil {
+		return "", "", err
+	}
+	out, err = output(exec.Command(filepath.Join(root, "scripts/release-tree"), args...))
+	return root, out, err
 }
 
 // Build builds a program against the release's module in a directory such as "." and writes it to

@@ -1,6 +1,6 @@
 // This program is "chat serve" with failure timeouts that a stall of the machine does not reach. Its
 // argument is the configuration file. Package internal/upgrade compiles it against the working tree
-// and every release from the fourth on.
+// and the previous release.
 package main
 
 import (

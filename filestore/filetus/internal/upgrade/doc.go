@@ -1,3 +1,3 @@
 // Package upgrade tests that the working tree continues the uploads that a release has begun. It
-// builds testdata/server against each release that has the module filetus.
+// builds testdata/server against the previous release, and testdata/frozen has the uploads of all.
 package upgrade

@@ -13,17 +13,18 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/upgrade/frozen"
 	"github.com/nines-go/nines/internal/upgrade/frozen/bucket"
+	"github.com/nines-go/nines/internal/upgrade/release"
 )
 
 func TestFrozenUploads(t *testing.T) {
-	eachFrozen(t, "uploads", 2, beginUploads, func(t *testing.T, store *filestore.Store, urls map[string]string) {
+	eachFrozen(t, "uploads", beginUploads, func(t *testing.T, store *filestore.Store, urls map[string]string) {
 		other, _ := startCurrent(t, configOn(store))
 		continueUploads(t, store, urls, other)
 	})
 }
 
 func TestFrozenRejections(t *testing.T) {
-	eachFrozen(t, "rejections", 3, beginRejections, requireRejections)
+	eachFrozen(t, "rejections", beginRejections, requireRejections)
 }
 
 // Release 0.1.0 made no claim on a file that it had stored. A rejection still withdraws the file.
@@ -45,14 +46,15 @@ const urlsFile = "urls.json"
 
 // eachFrozen runs check on the uploads that each release has left in a directory and in a bucket.
 // Under scripts/freeze, it first saves those that begin leaves.
-func eachFrozen(t *testing.T, name string, first int,
+func eachFrozen(t *testing.T, name string,
 	begin func(t *testing.T, program string, storage storage) (urls map[string]string),
 	check func(t *testing.T, store *filestore.Store, urls map[string]string),
 ) {
 	for _, kind := range []string{"directory", "minio"} {
 		folder := name + "/" + kind
 		t.Run(kind, func(t *testing.T) {
-			for _, tree := range frozen.Writers(t, first) {
+			if frozen.Requested() {
+				tree := release.Previous(t)
 				dir := t.TempDir()
 				storage := newStorage(t, kind, dir)
 				frozen.WriteJSON(t, dir, urlsFile, begin(t, buildServer(t, tree), storage))

@@ -10,11 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/upgrade/frozen"
+	"github.com/nines-go/nines/internal/upgrade/release"
 )
 
 func TestFrozenStream(t *testing.T) {
 	const folder, historyFile, streamFile = "stream", "history.json", "stream.json"
-	for _, tree := range frozen.Writers(t, 1) {
+	if frozen.Requested() {
+		tree := release.Previous(t)
 		dir, natsServer := t.TempDir(), serve(t, t.TempDir())
 		frozen.WriteJSON(t, dir, historyFile, writeStream(t, buildHub(t, tree), natsServer))
 		frozen.WriteJSON(t, dir, streamFile, dumpStream(t, natsServer))

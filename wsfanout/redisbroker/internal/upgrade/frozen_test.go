@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/internal/upgrade/frozen"
+	"github.com/nines-go/nines/internal/upgrade/release"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -23,7 +24,8 @@ const firstWithLimits = 5
 
 func TestFrozenRedis(t *testing.T) {
 	const folder, historyFile, keysFile = "redis", "history.json", "keys.json"
-	for _, tree := range frozen.Writers(t, 4) {
+	if frozen.Requested() {
+		tree := release.Previous(t)
 		dir, addr := t.TempDir(), lab.Redis(t, "redis").Addr()
 		old := starterOf(t, tree)(t, addr)
 		frozen.WriteJSON(t, dir, historyFile, writeTopic(t, old))

@@ -1,5 +1,5 @@
-// This program is compiled against every release. It serves a hub on the NATS server named by its
-// argument and prints the hub's URL. Each line of its standard input is a JSON list of messages,
+// This program is compiled against the previous release. It serves a hub on the NATS server named by
+// its argument and prints the hub's URL. Each line of its standard input is a JSON list of messages,
 // which it publishes concurrently before it prints "published". It exits when the input closes.
 package main
 

@@ -1,7 +1,6 @@
-// This program is compiled against every release that has redisbroker. It serves a hub on the Redis
-// server named by its argument and prints the hub's URL. Each line of its standard input is a JSON
-// list of commands, which it runs concurrently before it prints "done". It exits when the input
-// closes.
+// This program is compiled against the previous release. It serves a hub on the Redis server named
+// by its argument and prints the hub's URL. Each line of its standard input is a JSON list of
+// commands, which it runs concurrently before it prints "done". It exits when the input closes.
 package main
 
 import (

@@ -52,7 +52,7 @@ func (h *Hub) Check(ctx context.Context) error {
 			return health.Warning(err, cmp.Or(health.Remedy(err), "check the broker's servers"))
 		}
 	}
-	return cmp.Or(err, h.checkLinks())
+	return cmp.Or(err, h.proto.peers.checkRefused(), h.checkLinks())
 }
 
 // checkLinks warns if messages wait for the database. The members then stay in the view, so every

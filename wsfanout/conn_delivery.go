@@ -47,7 +47,7 @@ func (c *Conn) initDelivery() {
 		Subs:       map[string]*delivery.Subscriber{},
 	}
 	if g := c.gateway; g != nil && g.perConn {
-		c.out.PerConn = &delivery.Memberships{Name: g.ext.Member, ByTopic: map[string]string{}}
+		c.out.PerConn = &delivery.Memberships{Name: g.Member, ByTopic: map[string]string{}}
 	}
 	if c.pausesWithNode() {
 		c.out.Suspended = &c.hub.admission.suspended

@@ -298,9 +298,9 @@ func (c *Conn) authorize(ctx context.Context, id Identity, topic string) error {
 // authorizeThrough is authorize with the gate at which the application's callback waits.
 func (c *Conn) authorizeThrough(ctx context.Context, gate *authGate, id Identity, topic string) error {
 	check := c.hub.cfg.Authorize
-	if g := c.gateway; g != nil && g.ext != nil {
-		ctx = g.topicContext(ctx, topic)
-		if own := g.ext.Authorizer(ctx, topic); own != nil {
+	if g := c.gateway; g != nil {
+		ctx = g.TopicContext(ctx, topic)
+		if own := g.Authorizer(ctx, topic); own != nil {
 			check = own
 		}
 	}

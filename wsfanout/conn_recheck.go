@@ -154,10 +154,7 @@ func (c *Conn) authenticateAgain(r *http.Request, token []byte) (Identity, error
 
 	switch {
 	case c.gateway != nil:
-		if c.gateway.ext != nil {
-			ctx = c.gateway.ext.Context(ctx)
-		}
-		return h.cfg.authenticateToken(ctx, r, string(token))
+		return h.cfg.authenticateToken(c.gateway.Context(ctx), r, string(token))
 	case h.cfg.Authenticate == nil:
 		return h.cfg.AuthenticateFrame(ctx, slices.Clone(token))
 	case r.URL.Query().Get("auth") == "bearer":

@@ -91,7 +91,7 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		ch.handshake = keepHandshake(r)
 	}
 
-	if g, ok := w.(gateway.Writer); ok {
+	if g, ok := w.(gateway.Writer[Identity]); ok {
 		ch.kind = translated
 		ch.gateway = &gatewayState{Session: g.Session}
 		ch.serveWebSocket(g.ResponseWriter, r, nil)

@@ -14,12 +14,11 @@ import (
 
 // gatewayState belongs to the connHandler of a socket that speaks another protocol.
 type gatewayState struct {
-	gateway.Session
+	gateway.Session[Identity]
 	first []byte // the client's first message, from its authentication until it is submitted
 
-	ext      gateway.Extension[Identity] // nil for a Session of an earlier release
-	perConn  bool                        // see Extension.Identified
-	expiries map[string]*time.Timer      // by topic; guarded by delivery
+	perConn  bool                   // see Session.Identified
+	expiries map[string]*time.Timer // by topic; guarded by delivery
 }
 
 // authenticateGateway reads the first message and checks its token, or closes the socket. Even
@@ -44,15 +43,12 @@ func (ch *connHandler) authenticateGateway(r *http.Request) {
 		}
 
 		ch.keepToken([]byte(token))
-		g.ext, ok = g.Session.(gateway.Extension[Identity])
-		if ok {
-			ctx = g.ext.Context(ctx)
-		}
+		ctx = g.Context(ctx)
 
 		check := func(ctx context.Context) (Identity, error) { return h.cfg.authenticateToken(ctx, r, token) }
 		id, err := h.auth.authenticate(ctx, gatewayOverdue, deadline, check)
-		if err == nil && g.ext != nil {
-			g.perConn, err = g.ext.Identified(id)
+		if err == nil {
+			g.perConn, err = g.Identified(id)
 		}
 		if ch.identify(id, err) {
 			g.first = first
@@ -105,14 +101,6 @@ func (g *gatewayState) submit(ctx context.Context, c *Conn, message []byte) {
 			return
 		}
 	}
-}
-
-// topicContext returns the context in which a topic is authorized.
-func (g *gatewayState) topicContext(ctx context.Context, topic string) context.Context {
-	if s, ok := g.Session.(gateway.TopicContexter); ok {
-		return s.TopicContext(ctx, topic)
-	}
-	return ctx
 }
 
 // gatewayConn implements gateway.Conn.

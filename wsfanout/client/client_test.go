@@ -70,7 +70,7 @@ func serve(t testing.TB, scripts ...func(s *side)) *hub {
 		h.seen = append(h.seen, r.URL.Query().Get("count"))
 		h.mu.Unlock()
 		s := &side{t, ws}
-		s.send(`{"type":"hello","conn":"c","node":"n"}`)
+		s.send(`{"type":"hello","conn":"c","node":"n","limits":{"frame":32768,"frames":20,"bytes":131072,"queue":262144}}`)
 		script(s)
 	}))
 	return h
@@ -163,8 +163,7 @@ func TestCursorRules(t *testing.T) {
 	})
 }
 
-// The script imitates an older hub, which serves an empty cursor from the topic's end even if the
-// server has subscribed the connection.
+// The connection ends before the response to the client's own subscription.
 func TestStartsWhereTheServerSubscribed(t *testing.T) {
 	const byServer = `{"type":"subscribed","topic":"t","kind":"fresh","epoch":"1.A","offset":5,"start":"s"}`
 	resume := func(s *side) {
@@ -174,25 +173,32 @@ func TestStartsWhereTheServerSubscribed(t *testing.T) {
 		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"welcome","data":1}`)
 		stay(s)
 	}
-	for name, first := range map[string]func(*side){
-		"connection lost": func(s *side) { s.subscribe(); s.send(byServer) },
-		"restarted at the end": func(s *side) {
-			ref, _ := s.subscribe()
-			s.send(byServer)
-			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"welcome","data":1}`)
-			s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"fresh","epoch":"1.A","offset":6}`, ref)
-			resume(s)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				var r record
-				c := dial(t, r.config(serve(t, first, resume).URL))
-				r.is(t, "welcome")
-				require.EqualValues(t, 1, c.Stats().Fresh)
-			})
-		})
-	}
+	lost := func(s *side) { s.subscribe(); s.send(byServer) }
+	bubble.Test(t, func(t *testing.T) {
+		var r record
+		c := dial(t, r.config(serve(t, lost, resume).URL))
+		r.is(t, "welcome")
+		require.EqualValues(t, 1, c.Stats().Fresh)
+	})
+}
+
+func TestHubWithoutLimitsIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		old := nettest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if ws, err := websocket.Accept(w, r, nil); err == nil {
+				defer ws.CloseNow()
+				s := &side{t, ws}
+				s.send(`{"type":"hello","conn":"c","node":"n"}`)
+				stay(s)
+			}
+		}))
+
+		var r record
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err := client.Dial(ctx, r.config(old.URL))
+		require.ErrorContains(t, err, "upgrade it to nines 0.1.7")
+	})
 }
 
 // The client reconnects with a higher count and its cursors, obeys the retry delay, and stops after

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -31,6 +32,8 @@ func (c *Client) decode(p packet, f *frame.Server) (data []byte, err error) {
 	return data, err
 }
 
+var errOldHub = errors.New("client: the hub is too old for this client: upgrade it to nines 0.1.7 or later")
+
 // handleFrame handles one frame from the hub. Only the goroutine of run calls it.
 func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 	var f frame.Server
@@ -41,6 +44,9 @@ func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 
 	switch f.Type {
 	case frame.Hello:
+		if f.Limits == nil || f.Limits.Queue <= 0 {
+			return errOldHub
+		}
 		if !s.greeted() {
 			c.handleHello(ctx, s, &f)
 		}
@@ -49,9 +55,6 @@ func (c *Client) handleFrame(ctx context.Context, s *session, p packet) error {
 	case frame.Pong:
 		s.watchdog.expectPong(false)
 	case frame.Done, frame.Error:
-		if f.Ref == 0 { // an older hub's response to a ping
-			s.watchdog.expectPong(false)
-		}
 		c.handleDone(s, &f, data)
 	case frame.Item:
 		c.handleItem(s, &f, data)

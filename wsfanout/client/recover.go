@@ -33,8 +33,7 @@ func (c *Client) Wake() {
 	wake.Send(c.woken)
 
 	s := c.session
-	// An older hub responds to a ping with an error frame, and only after the pending calls.
-	if s == nil || (!s.hubTakesPings() && len(s.pending) > 0) {
+	if s == nil {
 		return
 	}
 	s.sendUrgentLocked(frame.Client{Type: frame.Ping})
@@ -124,8 +123,7 @@ func (c *Client) trialLoop(ctx context.Context, s *session) {
 	}
 }
 
-// tryWebSocket reports whether a frame arrives over a new WebSocket. It sends no client ID, so an
-// older hub, which takes it for a connection, does not close the event stream.
+// tryWebSocket reports whether a frame arrives over a new WebSocket.
 func (c *Client) tryWebSocket(ctx context.Context, base string) bool {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

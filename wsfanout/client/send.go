@@ -127,7 +127,7 @@ func (c *Client) call(ctx context.Context, f frame.Client, data []byte) result {
 // abandonLocked handles a call whose caller has given up. It forgets the call, and cancels it if the
 // hub has queued it. A queued call that cannot be canceled stays pending.
 func (s *session) abandonLocked(call *call) {
-	queued := call.cost > 0 && s.hubTakesPings()
+	queued := call.cost > 0
 	if queued && !call.cancelable {
 		return // It takes up room in the hub's queue until its response.
 	}
@@ -145,7 +145,7 @@ func (c *Client) enqueue(s *session, call *call) error {
 	switch size := len(call.packet.b); {
 	case s == nil || s != c.session:
 		return ErrNotConnected
-	case s.limits != nil && int64(size) > s.limits.Frame:
+	case int64(size) > s.limits.Frame:
 		return fmt.Errorf("%w: %d bytes, and the hub's MaxFrame is %d", ErrTooLarge, size, s.limits.Frame)
 	case call.refresh:
 		s.urgent = append(s.urgent, call.packet)
@@ -181,7 +181,7 @@ func (s *session) nextCallLocked() *call {
 	for len(s.calls) > 0 {
 		call := s.calls[0]
 		wanted := s.pending[call.ref] == call
-		if wanted && s.hubTakesPings() && s.inFlight > 0 && s.inFlight+len(call.packet.b)+frame.CallOverhead > s.limits.Queue {
+		if wanted && s.inFlight > 0 && s.inFlight+len(call.packet.b)+frame.CallOverhead > s.limits.Queue {
 			break
 		}
 		s.calls[0] = nil

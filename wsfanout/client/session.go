@@ -56,9 +56,6 @@ type session struct {
 
 func (s *session) greeted() bool { return !s.greetedAt.IsZero() }
 
-// hubTakesPings reports whether the hub knows the frames ping and cancel.
-func (s *session) hubTakesPings() bool { return s.limits != nil && s.limits.Queue > 0 }
-
 // connect runs one session and returns why it ended.
 func (c *Client) connect(ctx context.Context, s *session) (err error) {
 	ctx, s.end = context.WithCancelCause(ctx)

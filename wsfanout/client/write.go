@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -10,14 +9,10 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
-// defaultLimits are a little below the defaults of a version 1 hub, which closes a client above
-// them.
-var defaultLimits = frame.Limits{Frame: 24 << 10, Frames: 16, Bytes: 100 << 10}
-
 // writeLoop sends the frames of a session until it ends. Urgent frames go first, then changes of
 // subscriptions, and then calls in order.
 func (c *Client) writeLoop(ctx context.Context, s *session) {
-	w := writer{mu: &c.mu, s: s, limits: cmp.Or(s.limits, &defaultLimits)}
+	w := writer{mu: &c.mu, s: s, limits: s.limits}
 	for w.sendUrgent(ctx) {
 		var call *call
 		c.mu.Lock()
@@ -101,8 +96,7 @@ func (w *writer) pace(ctx context.Context, size int) bool {
 
 // sendCall sends a call unless its caller has given up meanwhile.
 func (w *writer) sendCall(ctx context.Context, call *call) bool {
-	// A version 1 hub may have higher limits than the defaults.
-	if w.s.limits != nil && !w.pace(ctx, len(call.packet.b)) {
+	if !w.pace(ctx, len(call.packet.b)) {
 		return false
 	}
 

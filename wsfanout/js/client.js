@@ -629,7 +629,7 @@ class Client {
   #ref = 0;
   #expiry = Infinity;
   #maxFrame = DEFAULT_FRAME;
-  #maxQueue = 0; // 0 for a hub without the frames ping and cancel
+  #maxQueue = Infinity;
   #queued = 0; // the cost of the pending calls that were sent
   #binary = false;
   #ownSilence; // the page has set the option silence
@@ -869,7 +869,7 @@ class Client {
   }
 
   close() {
-    this.#maxQueue = 0;
+    this.#maxQueue = Infinity;
     this.#sendCalls(); // a page may publish and close without waiting
     this.#end({ code: 1000, reason: "" });
   }
@@ -931,8 +931,7 @@ class Client {
    */
   #ping() {
     const attempt = this.#attempt;
-    // An older hub responds with an error frame, and only after the pending calls.
-    if (!attempt?.dialed || this.#pongTimer || (!this.#maxQueue && this.#pending.size > 0)) return;
+    if (!attempt?.dialed || this.#pongTimer) return;
     if (this.#greeted) this.#socket?.send('{"type":"ping"}');
     const wait = (/** @type {number} */ ms) => {
       const due = Date.now() + ms;
@@ -978,8 +977,7 @@ class Client {
   }
 
   /**
-   * Returns to WebSockets if a frame arrives over a new one. The trial has no client ID, so an older
-   * hub, which takes it for a connection, does not close the event stream.
+   * Returns to WebSockets if a frame arrives over a new one.
    * @param {Attempt} attempt
    */
   async #tryWebSocket(attempt) {
@@ -1211,7 +1209,7 @@ class Client {
       const call = { resolve, reject, raw, cost: urgent ? 0 : size + CALL_OVERHEAD, sent: urgent, items: [] };
       this.#pending.set(ref, call);
       signal?.addEventListener("abort", () => {
-        if (this.#pending.has(ref) && call.sent && this.#maxQueue) this.#socket?.send(JSON.stringify({ type: "cancel", ref }));
+        if (this.#pending.has(ref) && call.sent) this.#socket?.send(JSON.stringify({ type: "cancel", ref }));
         this.#finish(ref)?.reject(signal.reason);
       });
       if (urgent) return this.#socket?.send(raw);
@@ -1223,7 +1221,7 @@ class Client {
   /** Sends the calls that fit the hub's queue. More would delay pings and refreshes. */
   #sendCalls() {
     for (const call of this.#unsent) {
-      if (this.#maxQueue && this.#queued > 0 && this.#queued + call.cost > this.#maxQueue) return;
+      if (this.#queued > 0 && this.#queued + call.cost > this.#maxQueue) return;
       this.#unsent.delete(call);
       this.#queued += call.cost;
       call.sent = true;
@@ -1293,7 +1291,7 @@ class Client {
     if (this.#wants("frame")) this.#emit("frame", null, data === raw ? raw : textForm(decodeFrame(data)));
     if (attempt !== this.#attempt) return;
     const f = decodeFrame(data), t = this.#topics.get(f.topic);
-    if (f.type === "pong" || f.type === "hello" || (f.type === "error" && !f.ref)) this.#endPing();
+    if (f.type === "pong" || f.type === "hello") this.#endPing();
     switch (f.type) {
       case "hello":
         return this.#hello(f, attempt);
@@ -1339,7 +1337,7 @@ class Client {
     this.#greeted = true;
     this.#blocked = 0;
     this.#maxFrame = f.limits?.frame ?? DEFAULT_FRAME;
-    this.#maxQueue = f.limits?.queue ?? 0;
+    this.#maxQueue = f.limits?.queue ?? Infinity;
     this.#binary = !!f.binary;
     if (!this.#ownSilence) this.#o.silence = Math.max(DEFAULT_SILENCE, 3 * (f.ping ?? 0) + 5000);
     this.#scheduleTrial();
@@ -1375,8 +1373,6 @@ class Client {
     if (t && !f.ref && t.ref !== 0 && f.kind === "fresh" && t.cursor.isZero) t.origin ??= start;
     if (f.ref ? t?.ref !== f.ref : t && (t.ref !== 0 || t.live || !t.cursor.isZero)) return;
     if (!t) this.#topics.set(f.topic, (t = new Topic("", true))); // the server made the subscription
-    // An older hub restarts the server's subscription at the topic's end.
-    if (t.origin && t.cursor.isZero && f.kind === "fresh" && start.pos.offset > t.origin.pos.offset) return this.#change(f.topic, true);
     if (t.origin && f.kind === "resumed") f.kind = "fresh"; // the page itself gave no cursor
     if (byServer) [t.byServer, t.unheard] = [true, start];
     t.suspend(0);

@@ -306,23 +306,19 @@ test("an ID that is used again is dropped only as the repeat of a gap", async (t
   assert.deepEqual(got, ["a", "b", "c", "d", "a2", "a3", "b", "c", "d"]);
 });
 
-// The script imitates an older hub, which serves an empty cursor from the topic's end.
-for (const lost of [false, true]) {
-  test(`a subscription starts where the server's did${lost ? ", on the next connection" : ""}`, async (t) => {
-    const got = [], rig = await scripted(t);
-    rig.client.subscribe("t", { onmessage: (m) => got.push(m.id), onsubscribed: (s) => got.push(s.kind) });
-    await tick();
-    rig.say({ type: "subscribed", kind: "fresh", offset: 5, start: "s" });
-    rig.say({ type: "message", offset: 6, id: "welcome", data: 0 });
-    if (lost) rig.socket.onclose({ code: 1006 });
-    else await rig.accept({ offset: 6 });
-    await rig.client.ready();
-    await rig.accept({ kind: "resumed", offset: 5 });
-    assert.deepEqual(rig.sent.at(-1).topics, { t: "1|1.A:5||s" });
-    rig.say({ type: "message", offset: 6, id: "welcome", data: 0 });
-    assert.deepEqual(got, ["fresh", "welcome"]);
-  });
-}
+test("a subscription starts where the server's did, on the next connection", async (t) => {
+  const got = [], rig = await scripted(t);
+  rig.client.subscribe("t", { onmessage: (m) => got.push(m.id), onsubscribed: (s) => got.push(s.kind) });
+  await tick();
+  rig.say({ type: "subscribed", kind: "fresh", offset: 5, start: "s" });
+  rig.say({ type: "message", offset: 6, id: "welcome", data: 0 });
+  rig.socket.onclose({ code: 1006 });
+  await rig.client.ready();
+  await rig.accept({ kind: "resumed", offset: 5 });
+  assert.deepEqual(rig.sent.at(-1).topics, { t: "1|1.A:5||s" });
+  rig.say({ type: "message", offset: 6, id: "welcome", data: 0 });
+  assert.deepEqual(got, ["fresh", "welcome"]);
+});
 
 test("the first listener of a server's subscription gets what no callback has received", async (t) => {
   for (const [options, cursor, want] of [[{}, "", "1|1.A:5||"], [{}, "1|1.A:2||", "1|1.A:2||"], [{ onmessage() {} }, "", undefined]]) {

@@ -41,20 +41,15 @@ func TestConcurrentPublishesAreBatched(t *testing.T) {
 	burst(t, hub, "m", 120) // repeats the first hundred among new ones
 	require.Equal(t, uint64(120), ann.Wait(t, 120)[119].Offset)
 
-	// An older version turns batches off when it opens the stream.
+	// Publishing continues if an operator turns batches off.
 	js, info := stream(t, s.ClientURL())
 	require.Equal(t, uint64(120), info.State.Msgs)
 	info.Config.AllowAtomicPublish = false
-	updated, err := js.UpdateStream(t.Context(), info.Config)
+	_, err := js.UpdateStream(t.Context(), info.Config)
 	require.NoError(t, err)
 	burst(t, hub, "n", 20)
 	ann.Wait(t, 140)
 	require.Empty(t, ann.Gaps())
-	timing.Eventually(t, func() bool {
-		info, err := updated.Info(t.Context())
-		return err == nil && info.Config.AllowAtomicPublish
-	}, "batches are enabled again")
-
 }
 
 func TestFartherHubGetsItsTurn(t *testing.T) {

@@ -131,7 +131,6 @@ func (b *Broker) monitor(ctx context.Context) {
 	defer tick.Stop()
 	var queue []*follower
 	failed := false
-	batched := b.state().batches
 
 	for {
 		select {
@@ -154,17 +153,6 @@ func (b *Broker) monitor(ctx context.Context) {
 			queue, err = b.sweep(ctx, queue, limit)
 		}
 		failed = err != nil
-		if failed {
-			continue
-		}
-
-		// An older version of this package turns batches off whenever it opens the stream.
-		if batched && !b.state().batches {
-			if s, err := b.open(ctx); err == nil {
-				b.recordState(s.CachedInfo())
-			}
-		}
-		batched = b.state().batches
 	}
 }
 

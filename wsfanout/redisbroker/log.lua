@@ -9,7 +9,7 @@
 --   name    40 bytes: the origin and the epoch
 --   base    a double: the number of entries that have been removed
 --
--- Version 0.1.2 ignores the other fields, and drops them when it writes the header:
+-- A header that version 0.1.2 has stored lacks the other fields:
 --
 --   process   20 bytes: the result of identify on that server
 --   outlived  20 bytes: the start of the replication ID that the epoch last outlived, or NONE

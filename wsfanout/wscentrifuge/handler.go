@@ -39,7 +39,7 @@ func (c Config) Handler(hub *wsfanout.Hub) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s := &session{cfg: &c, hub: hub, encoding: encodingOf(r), channels: map[string]*channel{}}
-		hub.ServeHTTP(gateway.Writer{ResponseWriter: w, Session: s}, r)
+		hub.ServeHTTP(gateway.Writer[wsfanout.Identity]{ResponseWriter: w, Session: s}, r)
 	})
 }
 
@@ -73,8 +73,6 @@ func SubscribeData(ctx context.Context) []byte {
 	data, _ := ctx.Value(dataKey{}).([]byte)
 	return slices.Clone(data)
 }
-
-var _ gateway.TopicContexter = (*session)(nil)
 
 // TopicContext adds the data of the channel's subscription, unless ctx has that of a new one.
 func (s *session) TopicContext(ctx context.Context, name string) context.Context {

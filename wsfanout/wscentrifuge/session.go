@@ -41,8 +41,6 @@ type session struct {
 	pending    map[uint64]*protocol.Command // commands that await a done frame, by ref
 }
 
-var _ gateway.Extension[wsfanout.Identity] = (*session)(nil)
-
 func (s *session) Subprotocols() []string { return []string{s.encoding.subprotocol()} }
 
 // newRefLocked returns a ref for a frame to the hub.

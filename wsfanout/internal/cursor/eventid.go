@@ -28,9 +28,9 @@ const (
 
 // An EventID holds the cursors of a plain EventSource. Its text has two forms.
 //
-// The query form, "topic=cursor&...", is used whenever it fits, because every release reads it. The
-// topics that the server subscribed follow "&&", which older releases skip. In their own IDs, which
-// lack that separator, any topic may be the server's.
+// The query form, "topic=cursor&...", is used whenever it fits. The topics that the server
+// subscribed follow "&&". In an ID without that separator, which a browser may have kept from an
+// earlier release, any topic may be the server's.
 //
 // The packed form is "2." and base64url of a flag for Partial and the topics. It writes each node
 // ID once, and a digest for a name that the next request supplies.

@@ -76,8 +76,6 @@ func (t *Topic) start(f *frame.Server, at cursor.Position) Verdict {
 		return Ignore
 	case t.serverStart.IsZero():
 		return Deliver
-	case unplaced && at.Offset > t.serverStart.Pos.Offset:
-		return Hole // an older hub has restarted the subscription at the topic's end
 	case f.Kind == frame.Resumed:
 		f.Kind = frame.Fresh // the subscriber itself gave no cursor
 	}

@@ -24,8 +24,8 @@
 //
 //   - All commits fenced with one term precede those fenced with a later term. This does not depend
 //     on clocks, the network or the cluster's view.
-//   - At most one node is inside Lead with a live context, given one writable master, clock rates
-//     within 16% of each other and the default Config.EarlyLead.
+//   - At most one node is inside Lead with a live context, given one writable master and clock
+//     rates within 16% of each other.
 //   - Terms increase with each leadership.
 //
 // A request to another system can still arrive after its sender was replaced, so pass the term

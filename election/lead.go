@@ -3,10 +3,10 @@ package election
 import "context"
 
 // Lead waits until this process leads and no previous leader can still be active, then calls fn on
-// the caller's goroutine. With Config.DB and the default Config.EarlyLead, the context of fn ends
-// before another process can enter Lead. fn must return when its context ends. Lead calls it again
-// when this process may next do unfenced work, which can be in the same term. The requests of Proxy
-// and Forward do not wait for fn, so reload their state in [Elector.BeforeLead].
+// the caller's goroutine. With Config.DB, the context of fn ends before another process can enter
+// Lead. fn must return when its context ends. Lead calls it again when this process may next do
+// unfenced work, which can be in the same term. The requests of Proxy and Forward do not wait for
+// fn, so reload their state in [Elector.BeforeLead].
 //
 // If fn returns while this process still leads, Lead returns its result. Otherwise Lead returns
 // only with the error of ctx or with ErrClosed.
@@ -14,7 +14,7 @@ import "context"
 // After a graceful handover, the new leader enters Lead at once, unless the old leader's fn did not
 // return in time or that leader was itself still waiting to enter Lead. In those cases it waits as
 // after a crash. After a crash it waits until the previous lease has expired, which takes up to a
-// TTL, unless Config.EarlyLead is Proven.
+// TTL.
 func (e *Elector) Lead(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	return e.lead(ctx, fn, true)
 }

@@ -90,9 +90,8 @@ package election
 //
 // The session lock makes a takeover fast, and an elector is safe without it. It is therefore given
 // up first: in a pool that is too small, and behind a transaction pooler. A session that responds
-// late may have ended, so the leader removes it from the row. Whether unfenced work goes on
-// meanwhile depends on the successors. One with Quiet waits for the lease whatever it has seen,
-// but one with Proven might not, so each follower sends its setting to the leader (followers.go).
+// late may have ended, so the leader removes it from the row. Unfenced work goes on meanwhile,
+// because a successor waits for the lease whatever it has seen.
 //
 // A handover has three waits, in this order. A leader that drains stays eligible until the requests
 // of its proxies have finished (drain.go). It then asks the candidates whether they are ready, and
@@ -147,7 +146,6 @@ package election
 //	observe.go               a follower's readings of the row, and the evidence of a death
 //	takeover.go              when and in which order the candidates take the lease
 //	grant.go                 a holder's validity, renewals and wait for a quiet term
-//	predecessor.go           the proof of death for Proven
 //	handover.go              giving up the leadership
 //	advisory.go              the election without a database
 //

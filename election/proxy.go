@@ -248,7 +248,7 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 		return nil
 	}
 
-	// Every release responds to this request, so a response shows that the link was not at fault.
+	// Every elector responds to this request, so a response shows that the link was not at fault.
 	_, linkErr := e.cfg.Members.Request(ctx, leader, e.topic(), []byte(`{"op":"ask"}`))
 	if linkErr == nil && ctx.Err() == nil {
 		if err = p.streams.Probe(ctx, leader); err == nil {

@@ -50,9 +50,8 @@ type sim struct {
 
 // simKind selects the assumptions of a history.
 type simKind struct {
-	skew   float64 // the maximum relative error of a clock's rate
-	proven bool    // EarlyLead is Proven, and reports of death are true
-	maria  bool    // fences check only the term, and only the uptime shows a restart
+	skew  float64 // the maximum relative error of a clock's rate
+	maria bool    // fences check only the term, and only the uptime shows a restart
 }
 
 // exclusive reports whether the guarantee One leader applies, which needs clock rates within 16%.
@@ -95,7 +94,7 @@ const simTTL = 3 * time.Second
 
 func newSim(t *testing.T, seed uint64) *sim {
 	s := &sim{t: t, rng: rand.New(rand.NewPCG(seed, 7)), terms: map[uint64]string{}, faults: true, open: map[*simTx]bool{}}
-	s.kind = []simKind{{skew: 0.07}, {skew: 0.10}, {skew: 0.07, maria: true}, {skew: 0.07, proven: true}}[seed%4]
+	s.kind = []simKind{{skew: 0.07}, {skew: 0.10}, {skew: 0.07, maria: true}}[seed%3]
 	for i := range s.without {
 		s.without[i] = i != int(seed/4%simFaults) && s.rng.IntN(5) < 3
 	}

@@ -46,8 +46,7 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 		switch {
 		case j.MaxAttempts == 1 || j.WorkerMax == 0:
 			// The job must not become a suspect. Either it has a single attempt, or a node of an
-			// older version, which does not record worker_max, ran it, and such nodes never claim
-			// suspects.
+			// older version, which does not record worker_max, has left it running.
 			v = store.Verdict{Failed: left <= 0}
 		case suspicionOf(j.Crashes) < worst:
 			v = store.Verdict{Uncounted: true, Crashes: j.Crashes}

@@ -194,11 +194,9 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 	return nil
 }
 
-// served reports whether any node runs jobs of a kind in a queue. A working node that does not list
-// its kinds, as in 0.1.0 (d18ce92), is assumed to run all of them.
+// served reports whether any node runs jobs of a kind in a queue.
 func (s *snapshot) served(kind, queue string) bool {
 	return slices.ContainsFunc(s.nodes, func(n NodeInfo) bool {
-		listed := slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue)
-		return n.Working && (len(n.Kinds) == 0 || listed)
+		return n.Working && slices.Contains(n.Kinds, kind) && slices.Contains(n.Queues, queue)
 	})
 }

@@ -40,7 +40,6 @@ func TestJobs(t *testing.T) {
 		"schedules":           ticks(false),
 		"schedules-failing":   ticks(true),
 		"schedules-changed":   updatesSchedules,
-		"schedules-stand-in":  standsIn,
 		"claims-queues":       claims(rows, `CONCAT('q',id)`),
 		"claims-tenants":      claims(1, `CONCAT('q1 for t',id)`),
 		"shutdown":            returnsJobsAtShutdown,
@@ -220,21 +219,6 @@ func updatesSchedules(r *rig) {
 	r.enqueue(0)
 	r.schedule(jobs.Config{}, jobs.Cron(yearly), "old")
 	r.schedule(jobs.Config{}, jobs.Cron(yearly), "new")
-}
-
-// follower imitates the Elector of a node whose leader cannot read its schedules.
-type follower struct{}
-
-func (follower) LeadFenced(ctx context.Context, _ func(context.Context, uint64) error) error {
-	<-ctx.Done()
-	return ctx.Err()
-}
-
-func standsIn(r *rig) {
-	r.enqueue(0)
-	r.schedule(jobs.Config{Leader: follower{}}, jobs.Cron("30 "+yearly), "default")
-	r.makeSchedulesDue()
-	r.await(rows, `nines_jobs`)
 }
 
 func claims(queues int, lane string) func(*rig) {

@@ -69,7 +69,7 @@ func parseEvery(text string) (Rule, error) {
 // Load returns the rule whose Text is given.
 func Load(text string) (Rule, error) {
 	switch kind, rest, _ := strings.Cut(text, " "); kind {
-	case "cron", strings.TrimSpace(SecondsPrefix):
+	case "cron", strings.TrimSpace(secondsPrefix):
 		return Parse(rest)
 	case "every":
 		return parseEvery(rest)

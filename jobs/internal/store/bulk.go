@@ -246,13 +246,7 @@ func (s Control) DeleteMany(ctx context.Context, f Filter) (int, error) {
 		return 0, err
 	}
 
-	err = s.acrossSwitchover(ctx, func() error {
-		err := s.Dependencies().linkAll(ctx)
-		if err == nil { // nodes of earlier releases cannot read the outcome of a deleted job
-			_, _, err = s.Events().Settle(ctx, Changes{Ended: sel.ids})
-		}
-		return err
-	})
+	err = s.acrossSwitchover(ctx, func() error { return s.Dependencies().linkAll(ctx) })
 	if err != nil {
 		return 0, err
 	}

@@ -12,7 +12,7 @@ import (
 // enqueueing takes one write and locks no other job. Link then writes two rows for each dependency:
 //
 //   - A link, in nines_job_waits, lasts until the dependency has ended. It is changed only under the
-//     lock on the waiting job's row, except by 0.1.0 (f99779b); see releaseDependents.
+//     lock on the waiting job's row.
 //   - An edge, in nines_job_edges, lasts as long as the job. It lets Retry check the dependency
 //     again, and takes over the dependency's outcome when that job is deleted.
 
@@ -271,7 +271,7 @@ const waitsPerDelete = 50
 
 // applyLinks deletes the links from locked jobs to ended ones, and releases or cancels the former.
 func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r resolution, err error) {
-	// A node of an earlier release deletes a job without its links.
+	// Stored links may belong to a job that an earlier release has deleted without them.
 	links, err := s.linksTo(ctx, ended, ` AND (job_id+0 IN (`+numbers(append([]int64{0}, locked...))+`)
 		OR (SELECT 1 FROM nines_jobs WHERE id=job_id) IS NULL)`)
 	if err != nil {
@@ -303,7 +303,7 @@ func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r 
 			return r, err
 		}
 	}
-	if err := s.insertEdges(ctx, `nines_job_edges`, edges); err != nil { // earlier releases write only links
+	if err := s.insertEdges(ctx, `nines_job_edges`, edges); err != nil { // earlier releases stored only links
 		return r, err
 	}
 
@@ -337,11 +337,6 @@ func (s Dependencies) firstLink() string {
 
 // releaseDependents lets those of the jobs proceed that have no links left, and returns their order
 // keys.
-//
-// Nodes of 0.1.0 (f99779b) delete links without locking their job, so each side could see the link
-// that the other is deleting, and leave the job to it. On MySQL, a link therefore counts only once
-// it is locked, so that a later deletion also sees this transaction's. PostgreSQL would require the
-// UPDATE privilege for that lock, so it leaves such a job to SweepStranded.
 func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (orders []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
@@ -349,7 +344,7 @@ func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (order
 
 	where, args := s.hasID(ids)
 	jobs, err := collect(ctx, s, (*dependent).fields, `SELECT id, '', COALESCE(order_key,'') FROM {by_id} WHERE `+where+isLinked+`
-		AND (`+s.firstLink()+s.ifMySQL(` {wait}`, ``)+`) IS NULL`, args...)
+		AND (`+s.firstLink()+`) IS NULL`, args...)
 
 	var plain, ordered []int64
 	for _, j := range jobs {

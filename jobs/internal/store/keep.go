@@ -12,8 +12,7 @@ import (
 )
 
 // Every node deletes old jobs, so a node that keeps them for long has to tell the others. It stores
-// a KeepRule as JSON in nines_job_sweeps, whose rows earlier releases read only by name. Nodes with
-// equal rules share a row.
+// a KeepRule as JSON in nines_job_sweeps. Nodes with equal rules share a row.
 
 const (
 	// keepPlace and a hash of the rule name its row.

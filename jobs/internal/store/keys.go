@@ -2,8 +2,6 @@ package store
 
 import (
 	"context"
-	"database/sql"
-	"errors"
 	"hash/crc32"
 	"slices"
 	"strings"
@@ -20,23 +18,9 @@ import (
 const keySlots = 1 << 16
 
 // lockKeys locks keys of a family until the transaction ends. Call it once per transaction.
-// Earlier releases take an exclusive lock on the family's name, so it also shares that lock.
 func (s Keys) lockKeys(ctx context.Context, family string, keys []string) error {
 	if s.d == dialect.SQLite { // SQLite has one writer
 		return nil
-	}
-
-	for {
-		err := s.one(ctx, `SELECT name FROM nines_job_locks WHERE name=`+s.quote(family)+` {share}`, nil, new(string))
-		if errors.Is(err, sql.ErrNoRows) {
-			if err = s.createLock(ctx, family); err == nil {
-				continue
-			}
-		}
-		if err != nil {
-			return err
-		}
-		break
 	}
 
 	slots := make([]int64, len(keys))

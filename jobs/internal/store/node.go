@@ -27,6 +27,9 @@ func (s Nodes) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
 }
 
 // Register inserts a node's row.
+//
+// On MySQL it sets the column legacy to NULL. Release 0.1.7 needs this, because it makes the default
+// violate a foreign key while a queue has a rule.
 func (s Nodes) Register(ctx context.Context, n Node) error {
 	return s.run(ctx, `INSERT INTO nines_job_nodes
 		(node, scheduling, working, queues, id, host, kinds, beat, seen_us`+s.ifMySQL(`, legacy`, ``)+`)

@@ -34,7 +34,7 @@ type State int
 
 // The states. Statements name them as {blocked}, {scheduled} and so on.
 const (
-	Blocked   State = -1 // waits for other jobs; 0.1.0 (d18ce92) can cancel it but never runs it
+	Blocked   State = -1 // waits for other jobs
 	Scheduled State = 0  // waits for its time or for the condition that its Hold names
 	Ready     State = 1  // can be claimed
 	Running   State = 2  // belongs to the process in the column owner

@@ -10,7 +10,7 @@ import (
 // A running job is superseded when Replace gives its unique key to a new job. Its attempt goes on,
 // but the job is cancelled wherever it would return to its queue, or its arguments could be applied
 // after the new ones. The mark is an event that keeps the key, and lasts until the job is retried or
-// deleted. Earlier releases ignore it, whereas some of them fail on a new value in the job's row.
+// deleted.
 //
 // The new job must also wait for that attempt, so the two share an order key, which every release
 // obeys. A job with Replace and without an OrderKey gets an implicit one.

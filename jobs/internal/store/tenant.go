@@ -12,7 +12,7 @@ import (
 
 // The jobs of one tenant in a queue are a subqueue: the column queue has the value "QUEUE for
 // TENANT". The indexes of ready jobs thus keep tenants apart, and all other rules work as for any
-// job. No queue has a space in its name, so nodes of earlier releases never claim from a subqueue.
+// job. No queue has a space in its name, so no queue is mistaken for a subqueue.
 //
 // Exported names, the macros and the generated column on MySQL call such a value a lane.
 const tenantInfix = " for "

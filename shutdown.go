@@ -53,8 +53,8 @@ type task struct {
 type plan []step
 
 // newPlan returns the steps for stopping parts within the given time, and the tasks that drain them
-// first. Unless overlap is set, the program's own parts drain and stop one after another.
-func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drains []task) {
+// first. The program's own parts drain and stop one after another.
+func newPlan(parts []*part, total time.Duration) (steps plan, drains []task) {
 	percent := total / 100
 	all := plan{
 		{name: stepServer, reserve: 5 * percent},
@@ -81,7 +81,7 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 	var ownDrains []task
 	for _, p := range parts {
 		s := cmp.Or(find(p.name), own)
-		if p.drain != nil && s == own && !overlap {
+		if p.drain != nil && s == own {
 			ownDrains = append(ownDrains, task{p, p.drain})
 		} else if p.drain != nil {
 			drains = append(drains, task{p, p.drain})
@@ -106,11 +106,10 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 		return nil
 	}})
 
-	// Without overlap, each of the program's parts gets a step and a deadline of its own, so that
-	// a slow one does not use up the time of the others.
+	// Each of the program's parts gets a step and a deadline of its own, so that a slow one does
+	// not use up the time of the others.
 	for _, s := range all {
-		ofProgram := s.name == stepOwn || s.name == stepClose
-		if ofProgram && !overlap {
+		if s.name == stepOwn || s.name == stepClose {
 			for _, t := range s.tasks {
 				steps = append(steps, step{s.name, s.reserve / time.Duration(len(s.tasks)), []task{t}})
 			}

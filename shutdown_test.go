@@ -135,18 +135,6 @@ func TestWrappedClosersAreNoPool(t *testing.T) {
 	})
 }
 
-func TestOverlapSlowParts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		log := make(journal, 10)
-		require.NoError(t, nines.Run(ended(), nines.Config{OverlapSlowParts: true, Parts: []any{
-			slowParts["function"](log, "third", 12*time.Second),
-			slowParts["service"](log, "second", 11*time.Second),
-			slowParts["function"](log, "first", 3*time.Second),
-		}}))
-		require.Equal(t, []string{"first", "second", "third"}, log.all())
-	})
-}
-
 func TestOwnPartsDrainInOrderWithoutDelayingTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, quiet := make(journal, 10), make(journal, 10)

@@ -13,7 +13,6 @@ import (
 
 // A local handler shares the response's header with outer middleware. The sender therefore passes
 // that header along, and the peer responds with only the fields that its handler has changed.
-// Releases up to 0.1.4 do neither.
 //
 // changesHeader marks such a response. It is a query string with these keys, and a wire format:
 //
@@ -28,7 +27,7 @@ var autoFields = []string{"Content-Length", "Content-Type", "Date"}
 
 // encodeOuterHeader returns the part of originHeader that holds the response's header so far.
 func encodeOuterHeader(outer http.Header) string {
-	v := url.Values{"outer": {"1"}}
+	v := url.Values{"outer": {"1"}} // Release 0.1.7 needs this, or it ignores the header.
 	for name, values := range outer {
 		if len(values) == 0 {
 			v.Add("outerempty", name)
@@ -39,12 +38,8 @@ func encodeOuterHeader(outer http.Header) string {
 	return "&" + v.Encode()
 }
 
-// decodeOuterHeader returns nil if the sender does not understand changesHeader.
+// decodeOuterHeader reverses encodeOuterHeader.
 func decodeOuterHeader(origin url.Values) http.Header {
-	if !origin.Has("outer") {
-		return nil
-	}
-
 	outer := http.Header{}
 	for _, name := range origin["outerempty"] {
 		outer[name] = nil
@@ -184,8 +179,8 @@ func applyHeader(to, from http.Header) headerNotes {
 	return notes
 }
 
-// mergeHeader adds a header that comes from an older peer, or that a handler has written to its
-// hijacked connection. The latter may repeat the values of outer middleware.
+// mergeHeader adds a header that a handler has written to its hijacked connection. It may repeat the
+// values of outer middleware.
 func mergeHeader(to, from http.Header) {
 	for name, values := range from {
 		outer := to[name]

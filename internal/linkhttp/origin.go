@@ -23,8 +23,8 @@ import (
 const originHeader = "Nines-Origin"
 
 const (
-	// extendedOrigin is appended to originHeader by a node that understands lengthHeader and a
-	// half-closed stream. Release 0.1.1 does not.
+	// extendedOrigin is appended to originHeader. Release 0.1.7 needs this, because it otherwise uses
+	// neither lengthHeader nor a half-closed stream.
 	extendedOrigin = "&extended=1"
 	// lengthHeader replaces Content-Length in a response that may have trailers too.
 	lengthHeader = "Nines-Content-Length"
@@ -126,7 +126,6 @@ func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 		return nil, from, err
 	}
 
-	from.extended = v.Has("extended")
 	from.outer = decodeOuterHeader(v)
 
 	ctx := context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local")))

@@ -27,11 +27,10 @@ type connKey struct{}
 
 // A Sender describes the node that forwarded a request. It is zero for a local request.
 type Sender struct {
-	Conn     *stream.Conn
-	Term     uint64 // a leader must hold this term or a later one; 0 outside of an election
-	extended bool   // see extendedOrigin
+	Conn *stream.Conn
+	Term uint64 // a leader must hold this term or a later one; 0 outside of an election
 
-	outer http.Header // the response's header on that node; nil if it does not send it
+	outer http.Header // the response's header on that node
 }
 
 // NewServer returns a server and its listener for the requests that arrive on streams. It calls
@@ -65,11 +64,6 @@ func NewServer(
 		}
 
 		from.Conn = conn.Conn
-		if from.outer == nil {
-			serve(w, restored, from)
-			return
-		}
-
 		changes := &changeWriter{ResponseWriter: w, outer: from.outer, header: from.outer.Clone()}
 		serve(changes, restored, from)
 		changes.finish()
@@ -102,7 +96,7 @@ func (b streamedBody) Close() error {
 
 // bridgesHTTP2 reports whether the response travels as HTTP/1.1 to a client of HTTP/2. That client
 // can receive trailers with any response, but HTTP/1.1 carries them only in a chunked one.
-func (s Sender) bridgesHTTP2(r *http.Request) bool { return s.extended && r.ProtoMajor > 1 }
+func (s Sender) bridgesHTTP2(r *http.Request) bool { return s.Conn != nil && r.ProtoMajor > 1 }
 
 // Begin starts the final response to r. The status is 0 if the handler writes without setting one.
 func (s Sender) Begin(w http.ResponseWriter, r *http.Request, status int) {

@@ -21,7 +21,7 @@ func (s Sender) Hijacked(conn net.Conn, r *http.Request, onClose func()) net.Con
 		c.local, _ = r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		c.remote = parseAddr(r.RemoteAddr)
 	}
-	if half, ok := conn.(closeWriter); ok && (s.Conn == nil || s.extended) {
+	if half, ok := conn.(closeWriter); ok {
 		return halfClosingConn{c, half}
 	}
 	return c

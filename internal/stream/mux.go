@@ -15,8 +15,6 @@
 //	shut    The sender writes no more, but still reads. The number is how many bytes it wrote.
 //	mark    The stream may never end by itself.
 //
-// Release 0.1.1 has neither shut nor mark.
-//
 // Opening a stream costs no round trip. A stream fails if its link loses messages or its peer
 // leaves the cluster.
 package stream
@@ -46,7 +44,7 @@ const (
 	fromDialer = 0x80
 	headerLen  = 17
 	// maxData leaves room for all headers in 32 KiB, so that a frame fills two TLS records and is a
-	// small allocation. Release 0.1.1 sends up to 32 KiB of data.
+	// small allocation.
 	maxData = 32<<10 - 512
 	window  = 256 << 10
 

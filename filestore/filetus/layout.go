@@ -16,9 +16,6 @@ import (
 // bytes after the last whole part are therefore stored as short parts, the tail. The request that
 // reaches the next multiple of the size writes them again as one whole part. The short parts stay
 // until the upload ends, because an earlier state may name them.
-//
-// Release 0.1.0 reads such parts like any others. If it adds one, it drops the layout, and the
-// upload is then streamed through the node that finishes it.
 
 // maxTail limits the short parts that one request has to read. A client that sends even smaller
 // chunks loses the layout.

@@ -23,8 +23,7 @@ import (
 
 const (
 	claimSuffix = ".claim"
-	// acceptedSuffix follows the ID in the claim of a completed upload. To release 0.1.1, the
-	// result names an upload that is gone.
+	// acceptedSuffix follows the ID in the claim of a completed upload.
 	acceptedSuffix = " accepted"
 	// joinAttempts limits the joins of one request. The last one replaces whatever is there, so
 	// that an upload to a key that is written all the time still ends.
@@ -56,8 +55,7 @@ func isFinal(err error) bool {
 }
 
 // reject records the final response cause. The phase goes back, because the file is about to be
-// withdrawn and a node of release 0.1.0, which knows no rejections, must not call OnComplete
-// without it.
+// withdrawn.
 func (u *upload) reject(ctx context.Context, cause error) error {
 	if u.Phase == joined && !u.Prepared { // Release 0.1.0 stored the file and made no claim.
 		o, err := u.h.statUncached(ctx, u.Key)

@@ -42,8 +42,7 @@ type state struct {
 	HashState []byte    `json:"hash_state,omitempty"` // SHA-256 of the bytes before Offset
 	Updated   time.Time `json:"updated"`
 
-	// Release 0.1.0 ignores these fields, and drops them when it saves the state. Release 0.1.1
-	// does so with Finisher.
+	// A state that release 0.1.0 has stored lacks these fields, and one of 0.1.1 lacks Finisher.
 	Prepared     bool       `json:"prepared,omitempty"`      // Earlier is known
 	Earlier      string     `json:"earlier,omitempty"`       // name of the replaced file's copy
 	EarlierOwner string     `json:"earlier_owner,omitempty"` // the upload that had claimed that file

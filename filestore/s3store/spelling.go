@@ -19,7 +19,7 @@ import (
 // release recorded nothing, so its objects may belong to any spelling.
 
 // putMarker returns the metaPut of a write: its ID, a colon and the spelling of key. Release 0.1.0
-// wrote only an ID. It hides this metadata from the application, unlike any new name.
+// wrote only an ID.
 func (d *driver) putMarker(key, id string) string { return id + ":" + d.spelling(key) }
 
 // spelling returns the form in which key is recorded, or "" if the server keeps key as it is.

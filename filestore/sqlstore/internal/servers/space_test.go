@@ -27,7 +27,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// versionsOfFiles leaves out the canary.
+// versionsOfFiles selects the versions of files.
 const versionsOfFiles = `nines_file_versions WHERE length(version)=26`
 
 func openWith(t *testing.T, cfg sqlstore.Config) *filestore.Store {

@@ -132,9 +132,6 @@ func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err 
 type Stall struct {
 	Index string
 	PID   int // of the session for whose older snapshot the build waits, or 0
-	// OnLock says that the session itself waits for an advisory lock. An election follower of
-	// 0.1.0 (d18ce92) does so until it stops.
-	OnLock bool
 }
 
 // Stalled returns the build that keeps Apply from finishing a built-in schema, provided that the
@@ -159,12 +156,9 @@ func Stalled(ctx context.Context, db DB, name string, files fs.FS) (stall Stall,
 			}
 		}
 
-		// Unlike pg_stat_activity, pg_locks also shows the waits of other roles.
-		return m.conn.QueryRowContext(ctx, `SELECT current_locker_pid, EXISTS (SELECT FROM pg_locks l
-				WHERE l.pid = current_locker_pid AND locktype = 'advisory' AND NOT granted)
-			FROM pg_stat_progress_create_index
+		return m.conn.QueryRowContext(ctx, `SELECT current_locker_pid FROM pg_stat_progress_create_index
 			WHERE datname = current_database() AND index_relid = to_regclass($1)
-			AND phase = 'waiting for old snapshots'`, stall.Index).Scan(&stall.PID, &stall.OnLock)
+			AND phase = 'waiting for old snapshots'`, stall.Index).Scan(&stall.PID)
 	})
 
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {

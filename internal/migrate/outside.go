@@ -100,8 +100,8 @@ func (m *migrator) unbounded(ctx context.Context, fn func() error) error {
 // guarded runs fn while an idle transaction on a second connection holds a lock. A session lock
 // would leak behind a transaction pooler.
 //
-// The lock is not the schema's usual one. Earlier releases wait for that one with a snapshot, which
-// would deadlock with an index build. They cannot run or skip the statement, so they need no lock.
+// The lock is not the schema's usual one. Release 0.1.7 needs this, because it guards the same
+// statements with this lock.
 func (m *migrator) guarded(ctx context.Context, fn func(context.Context) error) error {
 	if m.guarding {
 		return fn(ctx)

@@ -51,9 +51,9 @@ func fileName(given string) string {
 	return name
 }
 
-// newKey returns an unused key. Its last segment is an ASCII form of name, because servers of the
-// previous release accept no other. If that form differs from name, it contains "-" or begins with
-// "file", which tells the page to ask for the real name.
+// newKey returns an unused key. Its last segment is an ASCII form of name, which every store accepts.
+// If that form differs from name, it contains "-" or begins with "file", which tells the page to ask
+// for the real name.
 func newKey(name, size string) string {
 	name = unsafeName.ReplaceAllString(name, "-")
 	if trimmed := strings.Trim(name, "-."); trimmed != name || len(name) > 100 {

@@ -12,12 +12,11 @@ import (
 // client's own reads run.
 const readTokenTTL = time.Minute // well above the lag at which a replica leaves the rotation
 
-// Older servers know no tokens. They set masterCookie to "1" after a write, and read from the
-// master while it has any value.
+// A server without replicas issues no tokens. It sets masterCookie after a write instead, and the
+// servers that have replicas read from the master while that lasts.
 const (
 	masterCookie    = "nines_fresh"
 	masterCookieTTL = 5 * time.Second
-	hasToken        = "token" // the value of masterCookie if the token covers the last write
 )
 
 // newSessions returns the middleware that carries the tokens.
@@ -34,8 +33,7 @@ func (s *API) newSessions() func(http.Handler) http.Handler {
 func (s *API) inSession(fn http.HandlerFunc) http.HandlerFunc {
 	next := s.sessions(fn)
 	return func(w http.ResponseWriter, r *http.Request) {
-		token, noToken := r.Cookie(dbrouter.TokenCookie)
-		if c, err := r.Cookie(masterCookie); err == nil && (c.Value != hasToken || noToken != nil) {
+		if _, err := r.Cookie(masterCookie); err == nil {
 			r = r.WithContext(dbrouter.UseMaster(r.Context()))
 		}
 
@@ -47,7 +45,7 @@ func (s *API) inSession(fn http.HandlerFunc) http.HandlerFunc {
 		// A read gets no new token, even if it queries the master. If that master failed soon
 		// afterwards, no replica might ever satisfy the token.
 		ctx := dbrouter.WithToken(r.Context(), r.Header.Get(dbrouter.TokenHeader))
-		if noToken == nil {
+		if token, err := r.Cookie(dbrouter.TokenCookie); err == nil {
 			ctx = dbrouter.WithToken(ctx, token.Value)
 		}
 		fn(w, r.WithContext(ctx))
@@ -59,14 +57,13 @@ func (s *API) inSession(fn http.HandlerFunc) http.HandlerFunc {
 // the response starts.
 func (s *API) wrote(w http.ResponseWriter, r *http.Request) {
 	s.DB.MarkWritten(r.Context())
-	value := hasToken
-	if len(s.DB.Stats().Sources) == 1 {
-		value = "1" // without replicas, the response gets no token
+	if len(s.DB.Stats().Sources) > 1 {
+		return // The response gets a token.
 	}
 
 	http.SetCookie(w, &http.Cookie{
 		Name:     masterCookie,
-		Value:    value,
+		Value:    "1",
 		Path:     "/api/",
 		MaxAge:   int(masterCookieTTL / time.Second),
 		HttpOnly: true,

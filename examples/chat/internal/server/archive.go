@@ -16,10 +16,10 @@ import (
 
 // The metadata of an export file.
 const (
-	// metaLast is the number of the file's last message. Earlier releases continue after it.
+	// metaLast is the number of the file's last message.
 	metaLast = "last"
 	// metaAnchor is the fingerprint of that message. While the database has it under that number,
-	// all earlier messages in the database are exported. Earlier releases do not write it.
+	// all earlier messages in the database are exported. Files of earlier releases lack it.
 	metaAnchor = "anchor"
 )
 
@@ -34,7 +34,7 @@ var exportKey = regexp.MustCompile(`^messages/(\d{19})(-\d{4})?\.(?:jsonl\.gz|cs
 //
 // The file messages/N.jsonl.gz has the messages that followed number N. A restore or a failover can
 // give those numbers to other messages, which go into the supplements messages/N-0001.jsonl.gz and
-// so on. A supplement sorts before its file, because earlier releases continue after the last name.
+// so on. A supplement sorts before its file.
 // A CSV file ends in .csv instead, and an archive may have files of both formats.
 type archive struct {
 	files       *filestore.Store

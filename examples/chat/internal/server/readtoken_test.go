@@ -26,10 +26,9 @@ func TestSessionTokensOverPlainHTTP(t *testing.T) {
 		res, _, err := ann.do("POST", "/api/v4/posts", post("lobby", id, "hello"))
 		require.NoError(t, err)
 		all = res.Cookies()
-		require.Len(t, all, 2)
+		require.Len(t, all, 1)
 		require.Equal(t, dbrouter.TokenCookie, all[0].Name)
 		require.False(t, all[0].Secure)
-		require.Equal(t, "nines_fresh", all[1].Name, "older servers look for this cookie")
 		return all[0], all
 	}
 	found := func(cookies ...*http.Cookie) int {
@@ -49,6 +48,6 @@ func TestSessionTokensOverPlainHTTP(t *testing.T) {
 	require.Eventually(t, func() bool { return found(firstCookies...) == 1 }, long, poll,
 		"a replica that has the write serves the read")
 	require.Equal(t, 2, found(second))
-	require.Equal(t, 2, found(first, &http.Cookie{Name: "nines_fresh", Value: "1"}), "set by an older server")
+	require.Equal(t, 2, found(first, &http.Cookie{Name: "nines_fresh", Value: "1"}), "set by a server without replicas")
 	require.Equal(t, 2, found(&http.Cookie{Name: dbrouter.TokenCookie, Value: "damaged"}))
 }

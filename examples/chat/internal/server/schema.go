@@ -50,20 +50,16 @@ func Migrate(ctx context.Context, src settings.Source, log *slog.Logger) (done [
 	defer db.Close()
 
 	for _, p := range Schemas() {
-		complete, err := migrateInAdvance(ctx, db, p, log)
-		if err != nil {
+		if err := migrateInAdvance(ctx, db, p, log); err != nil {
 			return done, fmt.Errorf("SqlSettings.DataSource %q: the tables of %s cannot be brought up to date: %w", dbrouter.Redact(c.DataSource), p.Name, err)
 		}
-		if complete {
-			done = append(done, p.Name)
-		}
+		done = append(done, p.Name)
 	}
 	return done, nil
 }
 
-// migrateInAdvance migrates while servers of an earlier release may be running. It leaves an index
-// to the new servers if its build could not end before the old ones have stopped.
-func migrateInAdvance(ctx context.Context, db *dbrouter.Router, p Part, log *slog.Logger) (complete bool, err error) {
+// migrateInAdvance migrates while servers may be running, and logs what an index build waits for.
+func migrateInAdvance(ctx context.Context, db *dbrouter.Router, p Part, log *slog.Logger) error {
 	u := startUpgrade(ctx, db, p)
 	defer u.stop()
 
@@ -71,13 +67,7 @@ func migrateInAdvance(ctx context.Context, db *dbrouter.Router, p Part, log *slo
 		stall, err := u.wait(ctx)
 		switch {
 		case stall.PID == 0:
-			return err == nil, err
-		case stall.OnLock:
-			log.Warn("an index cannot be built while a session waits for an advisory lock, as servers of "+
-				"the first release do; the new servers work without it and build it in the background, "+
-				"or, if they have no DDL rights, run this command again after the update",
-				"schema", p.Name, "index", stall.Index, "database_pid", stall.PID)
-			return false, nil
+			return err
 		case stall.PID != reported:
 			log.Info("an index waits for an older transaction", "index", stall.Index, "database_pid", stall.PID)
 			reported = stall.PID

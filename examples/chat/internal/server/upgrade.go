@@ -64,9 +64,9 @@ func (u *upgrade) wait(ctx context.Context) (stall migrate.Stall, err error) {
 }
 
 // migrate brings the chat's tables up to date. An index build that waits for an old snapshot does
-// not delay the start: that snapshot may belong to a server that is upgraded after this one. Nor
-// does a build that fails, such as one that "schema up" has left to a server without DDL rights.
-// The result is then the unfinished migration, and otherwise nil.
+// not delay the start: its transaction may last for hours. Nor does a build that fails, such as one
+// that an interrupted "schema up" has left to a server without DDL rights. The result is then
+// the unfinished migration, and otherwise nil.
 func (s *Server) migrate(ctx context.Context, listener net.Listener) (*upgrade, error) {
 	defer s.serveProbes(listener)()
 	u := startUpgrade(ctx, s.db, chatSchema())

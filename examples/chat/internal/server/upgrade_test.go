@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"crypto/rand"
 	"database/sql"
 	"fmt"
@@ -100,8 +99,8 @@ func TestSlowMigrationIsAliveAndCanBeStopped(t *testing.T) {
 	awaitQuery(t, db, indexIsBuilding, false)
 }
 
-// startFollower imitates the first release's leader, and its follower, which waits with a snapshot.
-func startFollower(t *testing.T, db *sql.DB) (stop func()) {
+// holdSnapshot keeps a statement waiting, so that an index build cannot end.
+func holdSnapshot(t *testing.T, db *sql.DB) (stop func()) {
 	leader, err := db.Begin()
 	require.NoError(t, err)
 	t.Cleanup(func() { leader.Rollback() })
@@ -117,20 +116,13 @@ func startFollower(t *testing.T, db *sql.DB) (stop func()) {
 	}
 }
 
-func TestUpgradeBesideAFollowerOfTheFirstRelease(t *testing.T) {
+func TestServerStartsWhileAnIndexWaitsForASnapshot(t *testing.T) {
 	t.Parallel()
 	cfg, db := firstReleaseHistory(t)
-	stopFollower := startFollower(t, db)
-
-	ctx, cancel := context.WithTimeout(t.Context(), long)
-	defer cancel()
-	complete, err := server.Migrate(ctx, settings.Source{Default: &cfg}, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	require.Equal(t, []string{"cluster", "election", "jobs", "outbox", "nines_rate_limits", "cluster_links", "chat_ldap"}, complete)
-
+	release := holdSnapshot(t, db)
 	signUp(t, start(t, cfg, server.Options{}).url, "ann")
 	awaitQuery(t, db, termsAreIndexed, false)
-	stopFollower()
+	release()
 	awaitQuery(t, db, termsAreIndexed, true)
 }
 
@@ -147,18 +139,10 @@ func TestUpgradeWithASeparateOwner(t *testing.T) {
 		ALTER TABLE chat_messages OWNER TO owner#; ALTER TABLE chat_file_texts OWNER TO owner#;
 		GRANT ALL ON nines_migrations TO owner#; GRANT pg_read_all_data, pg_write_all_data TO app#`, "#", id))
 	require.NoError(t, err)
-	stopFollower := startFollower(t, db)
 
-	ctx, cancel := context.WithTimeout(t.Context(), long)
-	defer cancel()
-	complete, err := server.Migrate(ctx, settings.Source{Default: &owner}, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	require.NotContains(t, complete, "chat")
-	signUp(t, start(t, app, server.Options{}).url, "ann")
-
-	stopFollower()
-	complete, err = server.Migrate(ctx, settings.Source{Default: &owner}, slog.New(slog.DiscardHandler))
+	complete, err := server.Migrate(t.Context(), settings.Source{Default: &owner}, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.Contains(t, complete, "chat")
+	signUp(t, start(t, app, server.Options{}).url, "ann")
 	awaitQuery(t, db, termsAreIndexed, true)
 }

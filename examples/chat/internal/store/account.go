@@ -12,7 +12,7 @@ import (
 )
 
 // The state of an account is kept in its password column. None of these values is a bcrypt hash, so
-// servers of earlier releases refuse such an account too, and AddSession detects every change.
+// no password matches them, and AddSession detects every change.
 const (
 	InLDAP          = "ldap"         // the credential of an account whose password LDAP checks
 	RemovedFromLDAP = "ldap:removed" // the credential of such an account after its entry has gone

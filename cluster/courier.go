@@ -167,9 +167,7 @@ func courierConfig(cfg Config) Config {
 
 	host, port, _ := splitAddr(cfg.BindAddr)
 	cfg.BindAddr = net.JoinHostPort(host, "0")
-	if port > 0 {
-		cfg.GossipPort = port // for the seeds that name no port
-	}
+	cfg.seedPort = max(port, 0)
 	cfg.AdvertiseAddr, _, _ = splitAddr(cfg.AdvertiseAddr)
 	return cfg
 }

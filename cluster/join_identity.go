@@ -9,8 +9,7 @@ import (
 	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
-// maxAhead is how far an ID may lie in the future before it is attributed to a wrong clock. Nodes
-// of earlier releases refuse to start when they learn of such an ID.
+// maxAhead is how far an ID may lie in the future before it is attributed to a wrong clock.
 const maxAhead = 24 * time.Hour
 
 // newID returns a version 7 UUID. IDs sort by creation time, also within one process.

@@ -91,6 +91,6 @@ func (a *arbiter) starvationIsFaultLocked() bool {
 // isOtherWebNodeLocked reports whether id is another member that is not known to be a worker.
 func (a *arbiter) isOtherWebNodeLocked(id string) bool {
 	in := a.roster.table.Get(id).Info
-	isWorker := in != nil && in.Serving != nil && in.Serving.Worker
+	isWorker := in != nil && in.Serving.Worker
 	return id != a.roster.id && !isWorker
 }

@@ -24,6 +24,7 @@ type runState struct {
 	ctx     context.Context // ends with Run; it is set before Run starts any goroutine
 	running chan struct{}   // closed when messages can be sent
 	ended   chan struct{}   // closed when Run has stopped the components
+	refusal chan error      // ends Run; see refuseOldMember
 	wg      sync.WaitGroup
 }
 

@@ -80,7 +80,7 @@ func (a *arbiter) IsWorker(id string) bool {
 	defer a.roster.mu.Unlock()
 	in := a.roster.table.Get(id).Info
 
-	if in == nil || in.Serving == nil {
+	if in == nil {
 		return false
 	}
 	if in.Serving.Inferred {

@@ -312,8 +312,7 @@ func (p *sqlPaths) olderServes() bool {
 	p.roster.mu.Lock()
 	defer p.roster.mu.Unlock()
 	for id, e := range p.roster.table.All() {
-		hasReport := e.Info != nil && e.Info.Serving != nil
-		if id >= p.roster.id || !e.InView || !hasReport || e.Info.Draining {
+		if id >= p.roster.id || !e.InView || e.Info == nil || e.Info.Draining {
 			continue
 		}
 

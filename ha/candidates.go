@@ -13,9 +13,8 @@ const candidateTag = "election.candidate"
 // no candidate while a candidate has one, because it could not serve the forwarded requests.
 type candidates struct {
 	*cluster.Node
-	// proxyTag is the tag whose value, "yes" or "no", says whether a member has a Proxy. Releases
-	// before 0.1.3 do not set it, and remain candidates. So does a node that has no room for
-	// another tag.
+	// proxyTag is the tag whose value, "yes" or "no", says whether a member has a Proxy. A node that
+	// has no room for another tag remains a candidate.
 	proxyTag string
 }
 

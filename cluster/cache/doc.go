@@ -32,12 +32,12 @@
 //
 // # Not guaranteed
 //
-// A node of release 0.1.0 serves its entries while it is cut off. Without SQLDiscovery, so does
-// one behind a firewall that makes it look dead. In a one-way partition, a PostBulk message can
-// reach a failed member before the invalidation does. A node that has lost the database does not
-// learn of a new one that cannot connect to it. A change that a member commits after it was declared
-// dead is not invalidated, and one that it commits while it is failed only once it returns, dies or
-// is forgotten. TTL bounds the staleness in these cases, and for changes that are never invalidated.
+// Without SQLDiscovery, a node behind a firewall that makes it look dead serves its entries while it
+// is cut off. In a one-way partition, a PostBulk message can reach a failed member before the
+// invalidation does. A node that has lost the database does not learn of a new one that cannot
+// connect to it. A change that a member commits after it was declared dead is not invalidated, and
+// one that it commits while it is failed only once it returns, dies or is forgotten. TTL bounds the
+// staleness in these cases, and for changes that are never invalidated.
 //
 // # Failures
 //

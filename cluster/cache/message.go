@@ -21,8 +21,8 @@ type invalidation struct {
 const (
 	opKeys   = 1
 	opAll    = 2
-	opPrefix = 3 // releases before 0.1.1 treat it as opAll
-	opTags   = 4 // releases before 0.1.2 treat it as opAll
+	opPrefix = 3
+	opTags   = 4
 )
 
 func (m invalidation) encode() []byte {

@@ -175,7 +175,7 @@ func (h *Handler) readList(ctx context.Context, node string, q listQuery) map[st
 
 	for id, result := range results {
 		if errors.Is(result.cause, cluster.ErrNoHandler) {
-			results[id] = nodeResult[nodePage]{Error: "it runs an earlier release, or has no console"}
+			results[id] = nodeResult[nodePage]{Error: "it has no console"}
 		}
 	}
 	return results

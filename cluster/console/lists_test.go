@@ -220,7 +220,6 @@ func TestListsOfTwoNodes(t *testing.T) {
 	})
 }
 
-// A node without a console imitates one of an earlier release, which lacks the handler for lists.
 func TestAListNamesTheNodesThatItLacks(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {
 		node := start(t, net, "a")
@@ -229,7 +228,7 @@ func TestAListNamesTheNodesThatItLacks(t *testing.T) {
 		timing.Eventually(t, func() bool { return len(node.Alive()) == 2 })
 		list := readPage(t, page, "card=storage&list=store")
 		require.Equal(t, "memory of this process", list.Rows[0][node.ID()]["location"])
-		require.Contains(t, list.Missing[old.ID()], "earlier release")
+		require.Contains(t, list.Missing[old.ID()], "no console")
 	})
 }
 

@@ -1,8 +1,8 @@
 package serving
 
 // Every node responds to a request on HandlersTopic, whose payload is the name of a topic. The
-// response is NoHandler if that topic has no handler at the moment, and otherwise empty. Nodes up
-// to release 0.1.2 fail the request. Both values are wire format.
+// response is NoHandler if that topic has no handler at the moment, and otherwise empty. Both
+// values are wire format.
 const (
 	HandlersTopic = "nines.handlers"
 	NoHandler     = "none"

@@ -22,7 +22,7 @@ type Report struct {
 
 	// Inferred is set together with Worker if the program has not declared that role, but has given
 	// its App no server. It may still run a server of its own, so the process is not compared with
-	// declared workers. Nodes up to release 0.1.3 ignore the field.
+	// declared workers.
 	Inferred bool `json:"i,omitempty"`
 
 	// Passive promises that the node does not use its caches, and will empty them and withdraw this

@@ -89,7 +89,7 @@ onClick("button[data-job]", async ({ dataset: { job: id } }) => {
   /** @type {HTMLDialogElement} */ ($("job")).showModal();
   try {
     const batch = readList({ card: "jobs", list: "batch", of: id })
-      .then(({ rows }) => Object.values(rows[0])[0]).catch(() => 0); // an earlier release does not tell
+      .then(({ rows }) => Object.values(rows[0])[0]).catch(() => 0); // the other details are still shown
     const job = await (await request(`job.json?id=${id}`)).json();
     body.replaceChildren(...details(job, await batch));
     if (body.isConnected) onShown(job);

@@ -72,7 +72,6 @@ async function load() {
     for (let searching = true; searching;) {
       step.set("limit", String(pageSize - jobs.length));
       const found = await (await request(`joblist.json?${step}`, "GET", undefined, signal)).json();
-      if (step.has("batch") && !found.batch) throw new Error("The node that responded runs a release that cannot list a batch.");
       jobs = [...jobs, ...found.jobs];
       searching = found.next > 0 && jobs.length < pageSize;
       step.set("before", found.next);

@@ -23,8 +23,6 @@ import { nodeName } from "./status.js";
 export async function readList(query, method = "GET") {
   const given = Object.entries(query).flatMap(([name, value]) => value ? [[name, value]] : []);
   const response = await request(`list.json?${new URLSearchParams(given)}`, method, {});
-  // A release that lacks the route responds with the page.
-  if (response.redirected) throw new Error("The node that responded runs an earlier release, which lacks this list.");
   return response.json();
 }
 

@@ -28,7 +28,6 @@ var planted = []struct{ name, file, old, new string }{
 	{"dormant ignored", "classify.go", "return dormant", "return ended"},
 	{"readers not awaited", "classify.go", "return unaware", "return absent"},
 	{"absence noticed late", "presence.go", "dormantAfter - time.Second", "2 * dormantAfter"},
-	{"released node dormant", "classify.go", "if p.Info.Dormancy &&", "if"},
 	{"datagrams trusted", "classify.go", "uncertain.when(!m.cfg.Table", "uncertain.when(false"},
 	{"endless probation", "rows.go", "now.Sub(o.first) < rowProbation", "true"},
 }

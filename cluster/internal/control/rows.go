@@ -117,7 +117,7 @@ func (m *Machine) List(entries []Entry, began, now time.Time) {
 		// The step estimates the interval between the renewals.
 		if step := e.Renewed.Sub(o.Renewed); step > 0 {
 			if hostaddr.IsPlaceholder(e.Addr) {
-				step = 0 // unlike some nodes of release 0.1.0, it responds to this node's renewals
+				step = 0 // it responds to this node's renewals
 			}
 			o.validUntil = now.Add(min(step+rowProbation, membership.RenewalValidity))
 			m.members.Renewed(e.ID, o.read, now)

@@ -30,7 +30,6 @@ func TestScenarioDormantNodeRegainsTheDatabaseBeforeItsLinks(t *testing.T) {
 	for seed := range uint64(48) {
 		w := newWorld(seed, table, 2)
 		away, other := w.nodes[seed%2], w.nodes[1-seed%2]
-		away.released = seed%3 == 0
 		w.awaitService(3 * time.Second)
 		away.side, away.offline = 1, true
 		w.run(20 * time.Second)

@@ -299,8 +299,8 @@ func simulate(seed uint64, verbose bool) *world {
 	w := newWorld(seed, []mode{table, table, portless, static}[seed%4], []int{2, 2, 2, 3, 3, 3, 4, 5, 7}[seed%9])
 	w.verbose, w.firewall = verbose, firewall(w.rand.IntN(4))
 	w.logf("-seed=%d: %d nodes, mode %d, firewall %d", seed, len(w.nodes), w.mode, w.firewall)
-	for _, n := range w.nodes {
-		n.released = w.rand.IntN(6) == 0
+	for range w.nodes {
+		w.rand.IntN(6) // Without these draws, every seed would name another history.
 	}
 	w.awaitService(12 * time.Second)
 	for range 1 + w.rand.IntN(4) {

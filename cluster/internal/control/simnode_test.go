@@ -20,11 +20,10 @@ var (
 // A node has a real Machine and member table. The rest imitates package cluster, one tick at a time.
 type node struct {
 	*Machine
-	w        *world
-	index    int
-	info     *membership.Info
-	released bool // it imitates the third release, which knows no dormancy
-	born     time.Time
+	w     *world
+	index int
+	info  *membership.Info
+	born  time.Time
 
 	crashed, paused, offline bool
 	delay                    time.Duration // of an exchange
@@ -133,7 +132,6 @@ func (n *node) tickLink(o *node) {
 
 func (n *node) learn(o *node) {
 	in := *o.info
-	in.Dormancy = !n.released && !o.released
 	n.peers[o.index].info = o.info
 	n.members.SetInfo(&in, n.w.now)
 }

@@ -14,6 +14,7 @@ type Info struct {
 	Cluster           string `json:",omitempty"`
 	Zone              string `json:",omitempty"`
 	Schema            int
+	Release           int               `json:",omitempty"` // the number of the release of nines
 	Revision          uint64            // increases with every change
 	Started           int64             // Unix milliseconds on the sender's clock
 	ServicePort       int               `json:",omitempty"`
@@ -21,7 +22,7 @@ type Info struct {
 	Draining, Left    bool              `json:",omitempty"`
 	Keyless           bool              `json:",omitempty"`
 	SQLLinks          bool              `json:",omitempty"` // it reads the table of links
-	Dormancy          bool              `json:",omitempty"` // others may stop writing reports while it is absent
+	Dormancy          bool              `json:",omitempty"` // always set; see Supported
 	Economy           bool              `json:",omitempty"` // its timeouts allow for rare polls
 	FailMillis        int32             `json:",omitempty"` // its Timeouts.Fail
 	Tags              map[string]string `json:",omitempty"`
@@ -31,7 +32,7 @@ type Info struct {
 	Lost              []string          `json:",omitempty"` // members that the sender cannot reach
 	Forgot            []string          `json:",omitempty"` // members that an operator has forgotten
 	Flags             []Flag            `json:",omitempty"`
-	Serving           *serving.Report   `json:",omitempty"` // nil in release 0.1.0
+	Serving           *serving.Report   `json:",omitempty"` // never nil in a Table
 }
 
 // Flag is the wire form of a cluster-wide flag.

@@ -50,7 +50,7 @@ const (
 )
 
 // statementTimeFlags returns the upper half of the flags, which is the number of bits in the
-// milliseconds that the sender's statements take. Release 0.1.1 leaves it 0.
+// milliseconds that the sender's statements take.
 func statementTimeFlags(d time.Duration) byte {
 	return byte(bits.Len64(uint64(d.Milliseconds()))) << 4
 }

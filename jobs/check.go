@@ -67,9 +67,6 @@ func (r *Runner) Check(ctx context.Context) error {
 	ctx = connbudget.Poll(ctx)
 	stuck := r.attempts.findStuck()
 	schedulers, late, err := r.store.Reports().Scheduling(connbudget.SideWork(ctx), lateSlot)
-	if err == nil {
-		err = r.store.Schema().RecheckIndexes(ctx)
-	}
 	if err == nil && resting && len(r.stats.latest().unserved) > 0 {
 		err = r.stats.readSnapshot(ctx)
 	}
@@ -141,11 +138,6 @@ func (r *Runner) Check(ctx context.Context) error {
 		warn("an old snapshot keeps the dead rows of more than 50,000 jobs, which slows the queues",
 			"let the backup or long transaction end; on PostgreSQL see backend_xmin in pg_stat_activity and xmin in "+
 				"pg_replication_slots, which include standbys, and on MySQL information_schema.innodb_trx")
-	}
-
-	if !r.store.Indexed() {
-		warn("nines_jobs lacks indexes, so long backlogs, order keys and dependencies are slow",
-			"a Runner that owns the table builds them once no old transaction is open; or run: "+r.store.Schema().IndexSQL())
 	}
 
 	if len(texts) == 0 {

@@ -71,26 +71,6 @@ func (b *testbed) rowsRead(db *sqlx.DB) (n int64) {
 	return n
 }
 
-// costliestPage returns the most rows that a page of a sweep reads. It counts the second pass,
-// because the first also meets dead index entries.
-func (b *testbed) costliestPage(db *sqlx.DB, s *store.Store, sweep store.Sweep) (rows int64) {
-	var at store.Cursor
-	for pass := 0; pass < 2; {
-		before := b.rowsRead(db)
-		_, err := s.Sweeps().SweepPage(b.t.Context(), sweep, &at)
-		require.NoError(b.t, err)
-
-		if pass == 1 {
-			rows = max(rows, b.rowsRead(db)-before)
-		}
-		if at == (store.Cursor{}) {
-			pass++
-		}
-	}
-	b.t.Logf("sweep %s: %d rows", sweep, rows)
-	return rows
-}
-
 // The cost of an operation does not depend on the number of jobs that wait for something else.
 func TestCostIsFlat(t *testing.T) {
 	withRowLocks(t, false, func(t *testing.T, b *testbed) {
@@ -189,10 +169,5 @@ func TestCostIsFlat(t *testing.T) {
 			require.LessOrEqual(t, n, 2*few[name], name)
 			require.Less(t, n, int64(500), name)
 		}
-
-		// A page of the sweep reads 500 jobs and a link of each, whether or not their times differ.
-		require.Less(t, b.costliestPage(db, s, store.SweepStranded), int64(1600))
-		db.MustExec(`UPDATE nines_jobs SET run_us=run_us+id WHERE held=4`)
-		require.Less(t, b.costliestPage(db, s, store.SweepStranded), int64(1600))
 	})
 }

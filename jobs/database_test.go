@@ -207,36 +207,6 @@ func testRulesAcrossNodes(t *testing.T, b *testbed) {
 	}
 }
 
-// The migration leaves these indexes out on a large table.
-func TestLateIndexes(t *testing.T) {
-	b := server(t)
-	if lab.AllEngines() {
-		b = &testbed{t: t}
-		b.driver, b.dsn = lab.Database(t)
-		open(t, b.driver, b.dsn).MustExec(string(releasedSchema(t)["postgres/0001_jobs.sql"].Data) + `
-			ALTER TABLE nines_jobs SET (fillfactor=10);
-			INSERT INTO nines_jobs OVERRIDING SYSTEM VALUE
-			SELECT -i, 'note', 'default', 3, 'succeeded', 0, 0, 0, 1, 0, 0, NULL, '',
-				NULL, NULL, 0, 0, NULL, repeat('x', 800), 0, '', '', 0, 0, 9e18 FROM generate_series(1, 17000) i`)
-	} else {
-		b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order, nines_jobs_outcome`)
-	}
-	r := b.runner(nil)
-	r.NeverIndex()
-	addNote(t, r, succeed, nil)
-	b.run(r)
-	first := b.put(r, "", &jobs.EnqueueOptions{LimitKey: "k", RunAt: time.Now()})
-	b.awaitState(r, b.put(r, "", &jobs.EnqueueOptions{After: jobs.After(first), OrderKey: "k"}), "succeeded")
-	awaitWarning(t, r, "lacks indexes")
-	builder := b.runner(nil)
-	builder.SetLease(time.Second)
-	b.run(builder)
-	const indexes = `SELECT sum(hashtext(indexdef)) FROM pg_indexes WHERE tablename='nines_jobs'`
-	small := newTestbed(t, "postgres")
-	timing.Eventually(t, func() bool { return b.number(indexes) == small.number(indexes) && builder.Store().Indexed() },
-		"the indexes are those of the migration")
-}
-
 func TestMigrationYieldsToALongTransaction(t *testing.T) {
 	t.Parallel()
 	for name, database := range lab.Databases() {

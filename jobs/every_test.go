@@ -157,20 +157,6 @@ func TestEveryRunsWhileAllWorkersAreBusy(t *testing.T) {
 	})
 }
 
-func TestEveryRunsBesideBusyWorkersWithoutTheLateIndexes(t *testing.T) {
-	b := server(t)
-	b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order, nines_jobs_outcome`)
-	r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 1} })
-	r.NeverIndex()
-	addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
-	quick, _ := b.tickers(r)
-	b.run(r)
-	b.awaitState(r, b.put(r, "", nil), "running")
-	require.NoError(t, r.RunNow(t.Context(), "quick"))
-	timing.Eventually(t, func() bool { return quick.Load() == 1 })
-	require.False(t, r.Store().Indexed())
-}
-
 func TestEveryPassesABacklog(t *testing.T) {
 	for _, backlog := range []string{"urgent", "tenants", "cluster limit", "rate limit"} {
 		t.Run(backlog, func(t *testing.T) {

@@ -56,9 +56,6 @@ func (r *Runner) SetFastHeartbeat(d time.Duration) { r.times.fastHeartbeat = d }
 // StuckAfter sets how long a worker may outlast its context.
 func (r *Runner) StuckAfter(d time.Duration) { r.times.stuck = d }
 
-// NeverIndex puts off the build of missing indexes.
-func (r *Runner) NeverIndex() { r.times.lease = 100_000 * time.Hour }
-
 // Promote makes due jobs ready and returns the time until the promoter's next round.
 func (r *Runner) Promote(ctx context.Context) (time.Duration, error) { return r.promoter.promote(ctx) }
 

@@ -66,18 +66,15 @@ func TestHeartbeatsHideNoPermanentError(t *testing.T) {
 func TestCheckTestsAgainWhatAStepHasFound(t *testing.T) {
 	t.Parallel()
 	b := newTestbed(t, "postgres")
-	b.exec(`DROP INDEX nines_jobs_kind`)
 	r := b.runner(nil)
 	addNote(t, r, succeed, nil)
 	unserved := b.put(r, "", &jobs.EnqueueOptions{Queue: "elsewhere"})
 	b.stepOnce(r)
-	require.ErrorContains(t, r.Check(t.Context()), "lacks indexes")
 	require.ErrorContains(t, r.Check(t.Context()), "no node takes them")
 
 	r.ReportError("record results", errors.New("the connection was lost"))
-	b.exec(`CREATE INDEX nines_jobs_kind ON nines_jobs (queue, kind, priority, run_us, id) WHERE state+0=1`)
 	require.NoError(t, r.Cancel(t.Context(), unserved))
-	require.NotRegexp(t, "was lost|lacks indexes|no node takes them", r.Check(t.Context()).Error())
+	require.NotRegexp(t, "was lost|no node takes them", r.Check(t.Context()).Error())
 }
 
 // A trigger imitates the deadlocks, which InnoDB reports only by chance.

@@ -3,14 +3,12 @@ package jobs
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"time"
 
-	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// maintainer deletes old jobs and builds missing indexes.
+// maintainer deletes old jobs.
 type maintainer struct {
 	*env
 	keep       time.Duration // Config.Keep
@@ -69,15 +67,4 @@ func (m *maintainer) spareKeptJobs(ctx context.Context) error {
 		return err
 	}
 	return m.store.Control().Spare(ctx, m.retentions, others, kinds)
-}
-
-// indexLoop builds the indexes that the migration left out because the table was large.
-func (m *maintainer) indexLoop(ctx context.Context) {
-	// The wait is random so that nodes that start together do not build together.
-	for wait := m.times.lease; !m.store.Indexed() && backoff.Sleep(ctx, rand.N(wait)) == nil; {
-		if err := m.store.Schema().BuildIndexes(ctx); err != nil && ctx.Err() == nil {
-			m.log.Warn("jobs: cannot build the indexes of nines_jobs", "error", err, "sql", m.store.Schema().IndexSQL())
-			wait = min(4*wait, time.Hour)
-		}
-	}
 }

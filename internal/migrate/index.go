@@ -23,10 +23,6 @@ var (
 	// plainIndex matches an outline, and selects the index and the table.
 	plainIndex = regexp.MustCompile(`^CREATE (?:UNIQUE )?INDEX (?:IF NOT EXISTS )?(\w+) ON (\w+) `)
 	indexWord  = regexp.MustCompile(`(?i)\bINDEX\b`)
-
-	// optionalIndex matches SQL that builds an index only on a small table. The package that owns
-	// such an index works without it, and builds it later.
-	optionalIndex = regexp.MustCompile(`^DO \$\$ BEGIN IF pg_relation_size\(.* THEN CREATE INDEX `)
 )
 
 // blockingIndex returns the names of the index and the table if s is a plain CREATE INDEX.
@@ -59,10 +55,16 @@ func (m *migrator) runIndex(ctx context.Context, f *file, s *statement) error {
 		}
 
 		var quick bool
-		err := m.conn.QueryRowContext(ctx, `SELECT to_regclass($1) IS NULL AND pg_table_size($2::text::regclass) <= $3`,
-			names[0], names[1], smallTable).Scan(&quick)
-		if err != nil || !quick {
+		err := m.conn.QueryRowContext(ctx, `SELECT EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass($1)
+			AND indrelid = to_regclass($2) AND indisvalid), to_regclass($1) IS NULL AND pg_table_size($2::text::regclass) <= $3`,
+			names[0], names[1], smallTable).Scan(&built, &quick)
+		switch {
+		case err != nil:
 			return err
+		case built: // Even with IF NOT EXISTS, the statement would wait for a lock on the table.
+			return m.record(ctx, f, group)
+		case !quick:
+			return nil
 		}
 
 		slow, err := m.tryBriefly(ctx, s.SQL)
@@ -99,33 +101,6 @@ func (m *migrator) tryBriefly(ctx context.Context, query string) (slow bool, err
 		return false, err
 	}
 	return true, m.exec(ctx, `ROLLBACK TO brief`)
-}
-
-// LiftQueryTimeout removes a statement timeout that the client has set on a PostgreSQL connection,
-// as dbrouter does, until restore is called. It keeps one of the role or the server, because the
-// connection may then be a pooler's.
-func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err error) {
-	s := session{conn: conn}
-	var value string
-	err = conn.QueryRowContext(ctx, `SELECT setting FROM pg_settings
-		WHERE name = 'statement_timeout' AND source = 'session'`).Scan(&value)
-	if errors.Is(err, sql.ErrNoRows) {
-		return func() {}, nil
-	}
-
-	if err == nil {
-		err = s.exec(ctx, `SET statement_timeout = 0`)
-	}
-	if err != nil {
-		s.discard()
-		return nil, err
-	}
-
-	return func() {
-		if s.exec(ctx, `SET statement_timeout = `+value) != nil {
-			s.discard()
-		}
-	}, nil
 }
 
 // Stall is a concurrent index build that has started and not ended.

@@ -152,7 +152,6 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 // send executes the statements that are not done. It also repeats those, such as SET LOCAL, whose
 // effect ended because 0.1.0 (d18ce92) committed after each statement.
 func (m *migrator) send(ctx context.Context, f *file, statements []*statement) error {
-	slow := false
 	for _, s := range statements {
 		if s.Control || (f.done(s) && !f.state.Local(s.index())) {
 			continue
@@ -163,13 +162,7 @@ func (m *migrator) send(ctx context.Context, f *file, statements []*statement) e
 
 		m.progress.at(f, s)
 		err := m.checkLastID(ctx, f, s)
-
-		// An optional index is given up if its build is slow, and so are the later ones.
-		switch optional := m.upgrade && optionalIndex.MatchString(s.SQL); {
-		case err != nil, optional && slow:
-		case optional:
-			slow, err = m.tryBriefly(ctx, s.SQL)
-		default:
+		if err == nil {
 			err = m.exec(ctx, s.SQL)
 		}
 		if err != nil {

@@ -188,8 +188,7 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 
 // gaveUpOnLock reports whether a statement has failed because another session holds a lock.
 func (s *session) gaveUpOnLock(err error) bool {
-	return dialect.Is(err, dialect.LockTimeout) ||
-		(s.dialect == dialect.Postgres && dialect.Is(err, dialect.Deadlock))
+	return dialect.Is(err, dialect.LockTimeout|dialect.Deadlock)
 }
 
 // beginPostgres sets the isolation level, because a stricter one would take the snapshot before the

@@ -23,7 +23,6 @@ func TestJobs(t *testing.T) {
 		"evict":               evictsNodes,
 		"dependents-released": resolvesDependents("succeeded", `state=1`),
 		"dependents-failed":   resolvesDependents("failed", `outcome='cancelled'`),
-		"stranded":            releasesStrandedJobs,
 		"batches":             finishesBatches(true),
 		"batches-unlinked":    finishesBatches(false),
 		"due":                 promotes(`state=0`),
@@ -108,12 +107,6 @@ func resolvesDependents(outcome, result string) func(*rig) {
 		r.enqueueDependents(outcome)
 		r.runUntil(rows, `nines_jobs WHERE `+result)
 	}
-}
-
-func releasesStrandedJobs(r *rig) {
-	r.enqueueDependents("succeeded")
-	r.exec(`UPDATE nines_jobs SET held=4 WHERE held=3`)
-	r.runUntil(rows, `nines_jobs WHERE state=1`)
 }
 
 func finishesBatches(linked bool) func(*rig) {

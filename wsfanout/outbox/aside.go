@@ -33,9 +33,6 @@ func (t table) setAside(ctx context.Context, keys []rowKey, reasons map[rowKey]e
 		args = append(args, failureText(reasons[k]))
 	}
 
-	if !t.current.Load() {
-		return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=CASE id%s END WHERE %s`, t.byID, &states, unsent(keys)))
-	}
 	return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=CASE id%s END, failure=CASE id%s END WHERE %s`,
 		t.byID, &states, &texts, unsent(keys)), args...)
 }
@@ -48,11 +45,6 @@ func failureText(err error) string {
 
 // retryTooLarge makes the rows pending again that were too large for some hub.
 func (t table) retryTooLarge(ctx context.Context) error {
-	set := `sent_at=0`
-	if t.current.Load() {
-		set += `, failure=NULL`
-	}
-
 	for after := "0"; ; {
 		ids, err := t.ids(ctx, fmt.Sprintf(`SELECT id FROM %s WHERE sent_at>=%[2]d AND sent_at<=%[2]d AND id>%s
 			ORDER BY sent_at, id LIMIT %d`, t.using("nines_outbox_sent"), asideTooLarge, after, batchSize))
@@ -60,8 +52,8 @@ func (t table) retryTooLarge(ctx context.Context) error {
 			return err
 		}
 
-		err = t.exec(ctx, fmt.Sprintf(`UPDATE %s SET %s WHERE sent_at=%d AND id IN (%s)`,
-			t.byID, set, asideTooLarge, strings.Join(ids, ",")))
+		err = t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=0, failure=NULL WHERE sent_at=%d AND id IN (%s)`,
+			t.byID, asideTooLarge, strings.Join(ids, ",")))
 		if err != nil || len(ids) < batchSize {
 			return err
 		}
@@ -86,12 +78,7 @@ func (e asideError) Is(target error) bool {
 
 // firstAside returns the reasons of the first few rows that are set aside.
 func (t table) firstAside(ctx context.Context) (reasons []error, err error) {
-	failure := `''`
-	if t.current.Load() {
-		failure = `COALESCE(failure,'')`
-	}
-
-	q := `SELECT id, sent_at, topic, ` + failure + ` FROM ` + t.using("nines_outbox_sent") +
+	q := `SELECT id, sent_at, topic, COALESCE(failure,'') FROM ` + t.using("nines_outbox_sent") +
 		` WHERE sent_at<0 ORDER BY sent_at, id LIMIT 10`
 	err = t.query(ctx, q, nil, func(rows *sql.Rows) (bool, error) {
 		var e asideError

@@ -28,7 +28,6 @@ package outbox
 //     to record it wins.
 //  3. A row is published within maxPageAge of being read, which is less than the hub remembers IDs.
 //  4. Each operation on the table is one statement, so a stalled process holds no lock.
-//  5. Everything works with the first migration alone; see table.current.
 //
 // # Who relays
 //

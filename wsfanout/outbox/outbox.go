@@ -61,7 +61,6 @@ type Outbox struct {
 	cfg       Config
 	timeouts  timeouts
 	table     table
-	upgrader  *upgrader
 	majority  majorityTracker
 	watermark watermark
 	duty      duty.Duty // the poll for the rows of other processes
@@ -96,9 +95,7 @@ type Outbox struct {
 	oldSnapshot bool // see watchSnapshots
 }
 
-// Open creates or updates the table, and makes the outbox fill the hub's gaps. An update that
-// fails is logged, and one that takes more than ten seconds continues in the background. Publish,
-// Run and FillGap work without it.
+// Open creates or updates the table, and makes the outbox fill the hub's gaps.
 func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	cfg.Retention = cmp.Or(cfg.Retention, 24*time.Hour)
 	sharesPolls := cfg.Poll == 0
@@ -117,16 +114,11 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	if err != nil {
 		return nil, fmt.Errorf("outbox: open: %w", err)
 	}
-	u, err := startUpgrade(ctx, t, cfg.Logger)
-	if err != nil {
-		return nil, fmt.Errorf("outbox: open: %w", err)
-	}
 
 	o := &Outbox{
 		cfg:       cfg,
 		timeouts:  defaultTimeouts,
 		table:     t,
-		upgrader:  u,
 		relayed:   make(chan struct{}, 1),
 		backlog:   make(chan struct{}, 1),
 		bulk:      make(chan struct{}, 1),

@@ -62,15 +62,12 @@ func (t table) lastPendingQuery(upTo int64) string {
 
 // pendingOf is a FROM, WHERE and ORDER BY clause for the pending rows of one topic.
 func (t table) pendingOf(topic string) string {
-	switch name := t.literal(topic); {
-	case t.dialect != dialect.Postgres:
+	name := t.literal(topic)
+	if t.dialect != dialect.Postgres {
 		return t.using("nines_outbox_topic") + ` WHERE topic=` + name + ` AND sent_at=0 ORDER BY id`
-	case t.current.Load():
-		// Only this spelling of the condition matches the partial index nines_outbox_pending.
-		return `nines_outbox WHERE sent_at+0=0 AND topic>=` + name + ` AND topic<=` + name + ` ORDER BY topic, id`
-	default:
-		return t.allPending() + ` AND topic=` + name + ` ORDER BY sent_at, id`
 	}
+	// Only this spelling of the condition matches the partial index nines_outbox_pending.
+	return `nines_outbox WHERE sent_at+0=0 AND topic>=` + name + ` AND topic<=` + name + ` ORDER BY topic, id`
 }
 
 // pendingQuery returns the query for a listing.
@@ -147,11 +144,7 @@ func (t table) topicsQuery(from string, limit int) string {
 }
 
 // pendingTopics returns up to limit topics that have pending rows, in order from a name on.
-// Without the index for that it returns none, so that the oldest rows come first.
 func (t table) pendingTopics(ctx context.Context, from string, limit int) (topics []string, err error) {
-	if !t.current.Load() {
-		return nil, nil
-	}
 	for {
 		// MySQL skips through an index only if its statistics show large groups, which they do not for
 		// a new backlog. The first few topics therefore get a query each.

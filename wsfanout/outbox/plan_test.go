@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/assert"
@@ -65,7 +64,6 @@ func TestRelayExaminesOnlyItsBatch(t *testing.T) {
 			defer db.Close()
 			tb, err := openTable(t.Context(), db)
 			require.NoError(t, err)
-			require.NoError(t, tb.upgrade(t.Context(), time.Minute))
 			db.SetMaxOpenConns(1)
 			analyze := func() {
 				if db.DriverName() == "mysql" {
@@ -129,7 +127,6 @@ func TestPreparedListDoesNotSortAnImport(t *testing.T) {
 	defer db.Close()
 	tb, err := openTable(t.Context(), db)
 	require.NoError(t, err)
-	require.NoError(t, tb.upgrade(t.Context(), time.Minute))
 	db.SetMaxOpenConns(1)
 	db.MustExec(`ALTER TABLE nines_outbox SET (autovacuum_enabled=false); SET plan_cache_mode=force_generic_plan`)
 
@@ -191,22 +188,6 @@ func TestStandbyDoesNotReadRelayedRowsDuringABackup(t *testing.T) {
 	assert.Less(t, work(t, db, tb.lastPendingQuery(15_000)), 10)
 	db.MustExec(`VACUUM ANALYZE nines_outbox`)
 	assert.Less(t, work(t, db, tb.lastPendingQuery(15_000)), 10, "with statistics")
-}
-
-func TestUpgradeGivesWayToALongTransaction(t *testing.T) {
-	t.Parallel()
-	db := sqlx.MustOpen(lab.Database(t))
-	defer db.Close()
-	tb, err := openTable(t.Context(), db)
-	require.NoError(t, err)
-	backup := db.MustBegin()
-	defer backup.Rollback()
-	backup.MustExec(`SELECT * FROM nines_outbox`)
-	require.ErrorIs(t, tb.upgrade(t.Context(), 0), errTableInUse)
-	require.False(t, tb.current.Load())
-	require.NoError(t, backup.Commit())
-	require.NoError(t, tb.upgrade(t.Context(), time.Minute))
-	require.True(t, tb.current.Load())
 }
 
 func TestCheckNamesAnOldSnapshot(t *testing.T) {

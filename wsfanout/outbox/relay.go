@@ -53,7 +53,6 @@ func (o *Outbox) Run(ctx context.Context) error {
 	work = connbudget.Poll(work)
 	o.duty.Offer(true)
 	wg.Go(func() { o.poll(work) })
-	wg.Go(func() { o.upgrader.run(work) })
 	wg.Go(func() { o.recordRelayed(work) })
 	wg.Go(func() { o.markLoop(work, direct) })
 	wg.Go(func() { every(work, time.Second, o.watchRivals) })
@@ -87,7 +86,6 @@ func (o *Outbox) Run(ctx context.Context) error {
 
 // Shutdown relays pending messages for up to a second and stops Run. Call it before Hub.Shutdown.
 func (o *Outbox) Shutdown(ctx context.Context) error {
-	o.upgrader.cancel()
 	if err := o.life.Stop(ctx); err != nil {
 		return fmt.Errorf("outbox: shutdown: %w", err)
 	}

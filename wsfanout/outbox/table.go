@@ -92,21 +92,18 @@ type table struct {
 	now     string // expression for the database's clock
 	byID    string // the table in a statement that must not wait for uncommitted rows
 
-	// current is set once the table is known to have all migrations. Until then, statements use
-	// only what the first one creates.
-	current *atomic.Bool
 	// highestID is the highest ID that a poll has seen.
 	highestID *atomic.Int64
 }
 
-// openTable checks that the database is suitable, and applies the first migration.
+// openTable checks that the database is suitable, and applies the migrations.
 func openTable(ctx context.Context, db DB) (table, error) {
 	d, err := dialect.Of(db.DriverName())
 	if err != nil {
 		return table{}, err
 	}
 
-	t := table{db: db, dialect: d, byID: "nines_outbox", current: new(atomic.Bool), highestID: new(atomic.Int64)}
+	t := table{db: db, dialect: d, byID: "nines_outbox", highestID: new(atomic.Int64)}
 	switch d {
 	case dialect.Postgres:
 		t.now = `(extract(epoch from statement_timestamp())*1000000)::bigint`
@@ -125,7 +122,7 @@ func openTable(ctx context.Context, db DB) (table, error) {
 		}
 	}
 
-	return t, migrate.Apply(ctx, db, "outbox", migrate.Builtin(firstMigration))
+	return t, migrate.Apply(ctx, db, "outbox", Migrations())
 }
 
 // withConn calls fn with a borrowed connection. Late statements hold back only those of the same kind.

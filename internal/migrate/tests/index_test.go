@@ -95,19 +95,6 @@ func TestBuiltinDDLYieldsToALongTransaction(t *testing.T) {
 	wait()
 }
 
-func TestSlowOptionalIndexIsLeftToItsOwner(t *testing.T) {
-	t.Parallel()
-	db := fresh(t, lab.Database)
-	files := secondRelease(db, `SET LOCAL lock_timeout = '2s';
-ALTER TABLE n ADD w int;
-DO $$ BEGIN IF pg_relation_size('n') <= 9999 THEN CREATE INDEX IF NOT EXISTS i ON n (slow(v)); END IF; END $$;`)
-	db.run("INSERT INTO n VALUES (1)",
-		"CREATE FUNCTION slow(v int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT v FROM pg_sleep(20)'")
-	require.NoError(t, migrate.Apply(t.Context(), db, "a", files))
-	db.expect(validIndexes)
-	db.expect("SELECT count(w) FROM n", "0")
-}
-
 func TestOnlyMissingPrivilegesGetAdviceAboutThem(t *testing.T) {
 	db := fresh(t, lab.Database)
 	files := secondRelease(db, "ALTER TABLE n ADD w int NOT NULL;")

@@ -19,7 +19,7 @@ func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) 
 	if live {
 		states = []string{OutPending, OutRunning}
 	}
-	if len(states) == 0 || !s.Indexed() || f.Batch != 0 {
+	if len(states) == 0 || f.Batch != 0 {
 		return nil, nil
 	}
 

@@ -115,10 +115,6 @@ func (s Claims) FirstReady(ctx context.Context, queue string, kinds []Kind) (map
 		names[i] = k.Name
 	}
 	found, err := perKey(ctx, s.Store, names, column[int64], func(kind string) string {
-		if !s.Indexed() { // finds only the jobs of schedules, rather than read the whole queue
-			return `SELECT id AS first_ready FROM nines_jobs WHERE {live_of}>'' AND state<{done}
-				AND state*1={ready} AND queue=` + s.quote(queue) + ` AND kind=` + kind + ` LIMIT 1`
-		}
 		return `SELECT id AS first_ready` + s.headOfKind(Claim{Queue: queue}, kind, s.limit(1))
 	})
 
@@ -280,7 +276,7 @@ func (s Claims) pick(c Claim, limit string) string {
 // pickIn is pick for the subqueue that an expression yields. Further conditions may follow that.
 func (s Claims) pickIn(c Claim, subqueue, limit string) string {
 	from := s.using("kind") + ` WHERE {kind_lane}=`
-	if (c.OwnKindsOnly && len(c.Kinds) > 1) || !s.Indexed() {
+	if c.OwnKindsOnly && len(c.Kinds) > 1 {
 		from = s.using("claim") + ` WHERE {lane}=`
 	}
 	return ` FROM ` + from + subqueue + ` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
@@ -297,7 +293,7 @@ func (s Claims) headOfKind(c Claim, kind, limit string) string {
 // planner needs no such help.
 func (s Claims) mergesKinds(c Claim) bool {
 	namesJobs := c.Suspect != nil || c.IDs != nil
-	return len(c.Kinds) > 1 && !c.OwnKindsOnly && !namesJobs && s.Indexed()
+	return len(c.Kinds) > 1 && !c.OwnKindsOnly && !namesJobs
 }
 
 // sharesOf returns a query that counts, by kind, the first jobs among the heads of the kinds.

@@ -12,7 +12,7 @@
 //	statements    store.go, sql.go, cases.go, size.go, schema.go
 //	transactions  tx.go, outcome.go, switchover.go, free.go, keywait.go, timeslice.go
 //	enqueueing    insert*.go, unique*.go, replace.go, supersede.go
-//	waiting       promote.go, settle.go, sweep.go, stranded.go
+//	waiting       promote.go, settle.go, sweep.go
 //	rules         keys.go, limit.go, order.go, depend.go, batch.go, advance.go, queue.go
 //	claims        claim.go, rate.go, tenant.go, snapshot.go
 //	attempts      attempt.go, progress.go, finish.go, result.go, failure.go

@@ -2,7 +2,7 @@ package store
 
 // Each part has the statements of one duty, and runs them on the pool or transaction of its Store.
 type (
-	Schema       struct{ *Store } // inspects the server and builds the late indexes
+	Schema       struct{ *Store } // inspects the server
 	Inserts      struct{ *Store } // writes new jobs and enforces their unique keys
 	Promotions   struct{ *Store } // finds waiting work and makes due jobs ready
 	Claims       struct{ *Store } // takes ready jobs within their rate and cluster limits

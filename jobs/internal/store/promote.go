@@ -25,21 +25,10 @@ type Pending struct {
 	Idle      bool  // no job is ready or running, and no sweep has jobs to look at
 }
 
-// scanIdleFactor limits table scans to a fiftieth of the time.
-const scanIdleFactor = 50
-
-// Pending reads a few index entries. Without the late indexes, finding blocked jobs takes a table
-// scan, so most calls then report none. Idle is false without them, and unless testIdle is set.
+// Pending reads a few index entries. Idle is false unless testIdle is set.
 func (s Promotions) Pending(ctx context.Context, testIdle bool) (p Pending, err error) {
-	fresh := `NULL`
-	began := time.Now()
-	if s.Indexed() || began.UnixNano() >= s.nextScan.Load() {
-		defer func() { s.nextScan.Store(began.Add(scanIdleFactor * time.Since(began)).UnixNano()) }()
-		fresh = `(SELECT 1` + fromUnlinked + ` LIMIT 1)`
-	}
-
 	idle := `FALSE`
-	if testIdle && s.Indexed() {
+	if testIdle {
 		idle = `TRUE NOT IN (` + s.Sweeps().conditions() + `,
 			(SELECT 1 FROM ` + s.using("kind") + ` WHERE {kind_lane}>'' ORDER BY ` + s.ifMySQL(`lane`, `queue`) + `, kind LIMIT 1) IS NOT NULL,
 			(SELECT 1 FROM ` + s.using("owner") + ` WHERE {runs}` + s.ownerOrder() + ` LIMIT 1) IS NOT NULL)`
@@ -47,7 +36,7 @@ func (s Promotions) Pending(ctx context.Context, testIdle bool) (p Pending, err 
 
 	var timed, slot, suspect int64
 	err = s.one(ctx, `SELECT {now}, `+firstDue(`{no_hold}`)+`, `+firstDue(`{for_slot}`)+`, `+
-		firstDue(`{for_isolation}`)+`, `+fresh+` IS NOT NULL,
+		firstDue(`{for_isolation}`)+`, (SELECT 1`+fromUnlinked+` LIMIT 1) IS NOT NULL,
 		(SELECT 1`+s.fromTopic(`{changed}`, ``)+` LIMIT 1) IS NOT NULL, (SELECT 1`+s.fromTopic(`{cancel}`, ``)+` LIMIT 1) IS NOT NULL,
 		(SELECT min(after_id) FROM nines_job_waits) IS NOT NULL, EXISTS (SELECT 1`+fromRules+`), `+idle,
 		nil, &p.Now, &timed, &slot, &suspect, &p.Unlinked, &p.Changes, &p.Cancels, &p.Dependent, &p.Rules, &p.Idle)

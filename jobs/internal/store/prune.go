@@ -92,10 +92,8 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 		return more, nil
 	}
 
-	if s.Indexed() {
-		if err := s.Dependencies().linkAll(ctx); err != nil {
-			return false, err
-		}
+	if err := s.Dependencies().linkAll(ctx); err != nil {
+		return false, err
 	}
 
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {

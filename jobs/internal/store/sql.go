@@ -77,9 +77,6 @@ func (s *Store) newMacros() *strings.Replacer {
 // {lock_to_update} is {lock} without regard to foreign keys that refer to the row, and {share}
 // waits for a shared lock. For the other macros see constants, indexMacros and keyFree.
 func (s *Store) Expand(query string) string {
-	if !s.Indexed() {
-		query = strings.ReplaceAll(query, "{held}", "{waits} AND held")
-	}
 	if s.Restricted() {
 		query = strings.ReplaceAll(query, cancelRequested, `(cancel=1)`)
 	}

@@ -43,10 +43,7 @@ func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error)
 
 	// The other scans grow with the backlog. Beside a slow deletion, claims still need a connection.
 	ctx = connbudget.SideWork(ctx)
-	scans := map[string]string{"due": `{waits} ORDER BY {waits_us}`}
-	if s.Indexed() {
-		scans["held"] = blockedJobs
-	}
+	scans := map[string]string{"due": `{waits} ORDER BY {waits_us}`, "held": blockedJobs}
 	for index, where := range scans {
 		if _, err := count(index, where); err != nil {
 			return nil, err
@@ -62,8 +59,6 @@ func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error)
 
 		var n int64
 		switch {
-		case !s.Indexed():
-			n, err = count("claim", `{lane}>? ORDER BY queue`, last.Queue)
 		case last.Kind != "":
 			n, err = count("kind", `{kind_lane}=? AND kind>? ORDER BY kind`, last.Queue, last.Kind)
 			if err != nil || n == int64(limit) {

@@ -73,10 +73,8 @@ type database struct {
 
 	strict     atomic.Bool // PostgreSQL's default isolation level is above READ COMMITTED
 	bareLibPQ  atomic.Bool // neither ha.Connect nor a router corrects the driver, which is lib/pq
-	unindexed  atomic.Bool // some of lateIndexes are missing
 	mariaDB    atomic.Bool
-	restricted atomic.Bool  // see Restricted
-	nextScan   atomic.Int64 // when Pending may scan the table again, in Unix nanoseconds
+	restricted atomic.Bool // see Restricted
 
 	rewritable sync.Map // the names of the tables for which mayRewrite has returned true
 }

@@ -178,9 +178,6 @@ func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (ten
 // hasReady returns a condition that the subqueue which an expression yields may have a ready job of
 // one of the kinds.
 func (s Tenants) hasReady(subqueue string, kinds []Kind) string {
-	if !s.Indexed() {
-		return `1=1`
-	}
 	return `(SELECT 1 FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + subqueue + ` AND kind IN (` + s.kindList(kinds) + `)
 		ORDER BY kind LIMIT 1) IS NOT NULL`
 }

@@ -1,0 +1,27 @@
+-- The indexes that 0003_rules.sql leaves out on a large table, a repair of waiting jobs, and the
+-- release of each node. If they are missing and your own tool applies this file, add CONCURRENTLY to
+-- the indexes, or their builds block writes.
+CREATE INDEX IF NOT EXISTS nines_jobs_kind ON nines_jobs (queue, kind, priority, run_us, id) WHERE state+0=1;
+CREATE INDEX IF NOT EXISTS nines_jobs_held ON nines_jobs (held, run_us) WHERE state+0<1;
+CREATE INDEX IF NOT EXISTS nines_jobs_order ON nines_jobs (order_turn, order_key, (id+0)) WHERE order_turn IS NOT NULL;
+CREATE INDEX IF NOT EXISTS nines_jobs_outcome ON nines_jobs (outcome, id) WHERE outcome NOT IN ('pending','running','succeeded');
+-- Release 0.1.0 could leave a job waiting for jobs (held=4) without a row in nines_job_waits, or for
+-- its turn (held=5) without an order key. Such a job waits again for the dependencies that exist or
+-- are known to have failed. If it has none, it goes back to the linker (held=3), which releases it.
+UPDATE nines_jobs SET held=4 WHERE state+0<1 AND held=5 AND state*1=-1 AND order_key IS NULL;
+INSERT INTO nines_job_edges (job_id, after_id)
+  SELECT j.id, d.id FROM nines_jobs j
+  JOIN nines_jobs d ON d.id=ANY(string_to_array(j.after_ids, ',')::bigint[]) AND d.id<j.id
+  WHERE j.state+0<1 AND j.held=4 AND j.state*1=-1
+    AND NOT EXISTS (SELECT 1 FROM nines_job_waits w WHERE w.job_id=j.id)
+  ON CONFLICT DO NOTHING;
+INSERT INTO nines_job_waits (job_id, after_id)
+  SELECT j.id, e.after_id FROM nines_jobs j JOIN nines_job_edges e ON e.job_id=j.id
+  WHERE j.state+0<1 AND j.held=4 AND j.state*1=-1
+    AND NOT EXISTS (SELECT 1 FROM nines_job_waits w WHERE w.job_id=j.id)
+    AND (e.last_outcome NOT IN ('succeeded','warning') OR EXISTS (SELECT 1 FROM nines_jobs d WHERE d.id=e.after_id))
+  ON CONFLICT DO NOTHING;
+UPDATE nines_jobs SET held=3, after_ids=NULL WHERE state+0<1 AND held=4 AND state*1=-1
+  AND NOT EXISTS (SELECT 1 FROM nines_job_waits w WHERE w.job_id=nines_jobs.id);
+-- Nodes up to 0.1.7 leave this column NULL.
+ALTER TABLE nines_job_nodes ADD COLUMN release_number text NULL;

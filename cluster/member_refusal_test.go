@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -25,7 +26,7 @@ func TestNodeRefusesToJoinAnOldCluster(t *testing.T) {
 		old := runRelease(t, net, "old", 106)
 		require.NoError(t, old.WaitReady(timing.Context(t)))
 
-		joining := runRelease(t, net, "new", membership.Release)
+		joining := runRelease(t, net, "new", serving.Release)
 		timing.Eventually(t, joining.hasEnded, "Run ends")
 		require.ErrorContains(t, joining.err, old.ID())
 		require.ErrorContains(t, joining.err, "upgrade that node to nines 0.1.7 first")
@@ -36,8 +37,8 @@ func TestNodeRefusesToJoinAnOldCluster(t *testing.T) {
 
 func TestOldNewcomerIsExpelled(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {
-		a := runRelease(t, net, "a", membership.Release)
-		b := runRelease(t, net, "b", membership.Release)
+		a := runRelease(t, net, "a", serving.Release)
+		b := runRelease(t, net, "b", serving.Release)
 		agree(t, a, b)
 
 		runRelease(t, net, "old", 106)
@@ -53,7 +54,7 @@ func TestOldNewcomerIsExpelled(t *testing.T) {
 func TestMemberWithoutAReleaseNumberIsAccepted(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {
 		var nodes []*running
-		for i, release := range []int{0, membership.Release, 0} {
+		for i, release := range []int{0, serving.Release, 0} {
 			nodes = append(nodes, runRelease(t, net, string(rune('a'+i)), release))
 			agree(t, nodes...)
 		}

@@ -2,11 +2,8 @@ package membership
 
 import "time"
 
-// A release of nines is numbered major*10000 + minor*100 + patch.
-const (
-	Release       = 200 // this one
-	oldestRelease = 107 // the oldest with which this one forms a cluster
-)
+// oldestRelease is the oldest serving.Release with which this one forms a cluster.
+const oldestRelease = 107
 
 // Supported reports whether the sender's release may be a member.
 func (in *Info) Supported() bool {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 func TestSupportedReleases(t *testing.T) {
@@ -34,6 +35,6 @@ func TestReleaseMatchesTheChangelog(t *testing.T) {
 	newest := regexp.MustCompile(`(?m)^## (\d+\.\d+\.\d+)`).FindSubmatch(text)
 	require.NotNil(t, newest)
 
-	const r = membership.Release
+	const r = serving.Release
 	require.Equal(t, string(newest[1]), fmt.Sprintf("%d.%d.%d", r/10000, r/100%100, r%100))
 }

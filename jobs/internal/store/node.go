@@ -3,6 +3,8 @@ package store
 import (
 	"context"
 	"errors"
+
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Node is a row of nines_job_nodes: one process that runs a Runner.
@@ -32,9 +34,9 @@ func (s Nodes) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
 // violate a foreign key while a queue has a rule.
 func (s Nodes) Register(ctx context.Context, n Node) error {
 	return s.run(ctx, `INSERT INTO nines_job_nodes
-		(node, scheduling, working, queues, id, host, kinds, beat, seen_us`+s.ifMySQL(`, legacy`, ``)+`)
-		VALUES (?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`,
-		n.Name, flag(n.Scheduling), flag(n.Working), n.Queues, n.ID, n.Host, n.Kinds)
+		(node, scheduling, working, queues, id, host, kinds, release_number, beat, seen_us`+s.ifMySQL(`, legacy`, ``)+`)
+		VALUES (?,?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`,
+		n.Name, flag(n.Scheduling), flag(n.Working), n.Queues, n.ID, n.Host, n.Kinds, serving.Release)
 }
 
 // Beat returns the result of Attempts.Server and a node's heartbeat counter, or 0 if it has no row.

@@ -16,4 +16,4 @@ INSERT IGNORE INTO nines_job_waits (job_id, after_id)
 UPDATE nines_jobs FORCE INDEX (nines_jobs_held) SET held=3, after_ids=NULL WHERE held=4 AND state=-1
   AND (SELECT 1 FROM nines_job_waits w WHERE w.job_id=nines_jobs.id LIMIT 1) IS NULL;
 -- Nodes up to 0.1.7 leave this column NULL.
-ALTER TABLE nines_job_nodes ADD COLUMN release_number varchar(40) NULL;
+ALTER TABLE nines_job_nodes ADD COLUMN release_number int NULL;

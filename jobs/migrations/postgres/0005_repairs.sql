@@ -24,4 +24,4 @@ INSERT INTO nines_job_waits (job_id, after_id)
 UPDATE nines_jobs SET held=3, after_ids=NULL WHERE state+0<1 AND held=4 AND state*1=-1
   AND NOT EXISTS (SELECT 1 FROM nines_job_waits w WHERE w.job_id=nines_jobs.id);
 -- Nodes up to 0.1.7 leave this column NULL.
-ALTER TABLE nines_job_nodes ADD COLUMN release_number text NULL;
+ALTER TABLE nines_job_nodes ADD COLUMN release_number integer NULL;

@@ -105,12 +105,20 @@ func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim 
 
 // claim claims jobs and starts them. It uses the queue's floors where they apply.
 func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
-	besideOldSnapshot := c.running && c.stats.latest().oldSnapshot
-	withoutTenants := req.Tenant == "" && req.Others == nil
-	if besideOldSnapshot && withoutTenants && c.store.Claims().IsPlain(req) {
-		return c.claimWithFloors(&c.rotations[req.Queue].floors, req)
+	if req.Tenant != "" || req.Others != nil || req.Suspect != nil { // A search has seen these jobs.
+		return c.claimWithFloors(nil, req)
 	}
-	return c.claimWithFloors(nil, req)
+
+	r := c.rotations[req.Queue]
+	var floors *floors
+	if c.running && c.stats.latest().oldSnapshot && c.store.Claims().IsPlain(req) {
+		floors = &r.floors
+	}
+
+	req.LikelyEmpty = !r.busy
+	jobs, err := c.claimWithFloors(floors, req)
+	r.busy = len(jobs) > 1 || len(jobs) == req.Limit
+	return jobs, err
 }
 
 // claimWithFloors is claim with the given floors, which may be nil.

@@ -19,6 +19,7 @@ type rotation struct {
 	wait     time.Duration // until the first rate limit of a waiting tenant allows a job; 0 for none
 	probed   bool          // the latest round has looked for tenants
 	probedAt time.Time     // when the claimer last did that
+	busy     bool          // the latest claim of the jobs without a tenant has got several, or all that it asked for
 	floors   floors        // of the jobs without a tenant
 	scan     tenantScan
 

@@ -12,7 +12,15 @@ import (
 // job, and returns ErrNotFound for an unknown one.
 func (r *Runner) Cancel(ctx context.Context, id int64) error {
 	defer r.store.IfWriterIsSlow(func() { r.notifier.sendCancels([]int64{id}) })()
-	return r.changeOne(ctx, "cancel", id, r.cancel)
+	return r.changeOne(ctx, "cancel", id, func(ctx context.Context, f store.Filter) (int, error) {
+		switch done, err := r.store.Control().CancelPlain(ctx, id); {
+		case err != nil:
+			return 0, err
+		case done:
+			return 1, nil
+		}
+		return r.cancel(ctx, f)
+	})
 }
 
 // cancel cancels jobs and stops their workers.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -226,6 +227,9 @@ func (r *Runner) enqueued(ctx context.Context, s *store.Store, rows []store.NewJ
 		}
 	}
 
+	if !slices.ContainsFunc(rows, r.needsWakeup) {
+		return
+	}
 	if s != r.store {
 		r.notifier.wakeAfterCommit(topicDue, 0)
 		return
@@ -256,4 +260,11 @@ func (r *Runner) enqueued(ctx context.Context, s *store.Store, rows []store.NewJ
 	} else if ready {
 		r.notifier.wake(topicWake)
 	}
+}
+
+// needsWakeup reports whether a new job cannot be left to the promoters' polls. The minute allows
+// for a wrong clock, and for nodes with a longer Config.Poll.
+func (r *Runner) needsWakeup(j store.NewJob) bool {
+	soon := time.Now().Add(max(time.Minute, 3*r.cfg.Poll))
+	return j.RunUS < soon.UnixMicro() || j.After != nil || j.OrderKey != "" || j.Replace || j.OpensBatch
 }

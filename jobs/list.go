@@ -177,6 +177,23 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 	}
 }
 
+// Count returns the number of jobs that List would yield, without fetching them. The database may
+// have to read the whole table, so set Filter.Limit if it is enough to know that there are so many.
+func (r *Runner) Count(ctx context.Context, f Filter) (int, error) {
+	if err := r.ensureTables(ctx); err != nil {
+		return 0, err
+	}
+
+	if f.Before <= 0 {
+		f.Before = never
+	}
+	n, err := r.store.Reports().Count(ctx, store.Filter(f))
+	if err != nil {
+		return 0, fmt.Errorf("jobs: count: %w", err)
+	}
+	return n, nil
+}
+
 // fromMicros converts a time of the database. 0 becomes the zero time.
 func fromMicros(us int64) time.Time {
 	if us == 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/cpulag"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -40,6 +41,7 @@ type recorder struct {
 	notifier      *notifier
 	clusterLimits map[string]int
 	counters      counters
+	waiters       waiters
 	lines         *slog.Logger // for the lines about single jobs; a log that blocks must not stop the results
 	aside         atomic.Int64 // the number of results that are set aside
 }
@@ -47,23 +49,50 @@ type recorder struct {
 // record records a batch of results and removes their attempts from the attemptSet. It returns the
 // results that it has postponed, because their jobs are locked or it has set them aside.
 func (r *recorder) record(runCtx context.Context, batch []result) (postponed []result) {
-	// Sort by ID, because all transactions lock jobs in that order to avoid deadlocks.
-	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
+	slices.SortFunc(batch, byJobID)
 
 	// Plain successes share one statement without a transaction. store.Attempts.Complete says which
-	// attempts it accepts.
+	// attempts it accepts. On PostgreSQL, so do most other results that have one outcome.
 	plain := make([]result, 0, len(batch))
-	var others []result
+	var free, others []result
 	for _, res := range batch {
-		if res.isBareSuccess() && !res.waitForKey && res.e.fence().Server == "" && r.attempts.isCurrent(res.e) { // see Complete
+		switch {
+		case res.waitForKey || res.e.fence().Server != "" || !r.attempts.isCurrent(res.e):
+			others = append(others, res)
+		case res.isBareSuccess():
 			plain = append(plain, res)
-		} else {
+		case r.dialect == dialect.Postgres && res.failures == 0 && !res.e.completing.Load() && res.e.latestProgress() == nil:
+			free = append(free, res)
+		default:
 			others = append(others, res)
 		}
 	}
 
 	postponed = r.recordWith(runCtx, r.writePlain, plain)
+	others = append(others, r.recordFree(runCtx, free)...)
+	slices.SortFunc(others, byJobID)
 	return append(postponed, r.recordWith(runCtx, r.writeOthers, others)...)
+}
+
+// byJobID is the order in which all transactions lock jobs, to avoid deadlocks.
+func byJobID(a, b result) int { return cmp.Compare(a.e.id, b.e.id) }
+
+// recordFree tries each result once with writeFree, and returns those that still need writeOthers.
+// It leaves the handling of errors to that writer.
+func (r *recorder) recordFree(runCtx context.Context, batch []result) (others []result) {
+	slices.SortStableFunc(batch, func(a, b result) int { return cmp.Compare(a.outcome, b.outcome) })
+	for len(batch) > 0 && runCtx.Err() == nil {
+		outcomes, _, err := r.round(runCtx, r.writeFree, batch)
+		if err != nil {
+			r.reportError(opRecord, err)
+			break
+		}
+
+		skipped, left := r.settle(runCtx, batch, outcomes)
+		others = append(others, skipped...)
+		batch = left
+	}
+	return append(others, batch...)
 }
 
 // recordWith is record for the results of one writer. It works in rounds, each of which has its
@@ -251,6 +280,7 @@ func (r *recorder) settle(runCtx context.Context, group []result, outcomes []str
 			changes.Ended = append(changes.Ended, e.id)
 		}
 		r.report(res, outcomes[i])
+		r.waiters.wake(e.id)
 	}
 
 	if !changes.Empty() {

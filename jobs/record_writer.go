@@ -37,6 +37,30 @@ func (r *recorder) writePlain(ctx context.Context, group []result) ([]string, er
 	return outcomes, err
 }
 
+// writeFree is the resultWriter for store.Attempts.FinishFree. It reports all jobs that the
+// statement has skipped as locked.
+func (r *recorder) writeFree(ctx context.Context, group []result) ([]string, error) {
+	node := r.nodeName()
+	var rows []store.Result
+	for _, res := range group {
+		if res.outcome != group[0].outcome {
+			break
+		}
+		rows = append(rows, res.row(node))
+	}
+	deadline, _ := ctx.Deadline()
+	tried, recorded, err := r.store.Attempts().FinishFree(ctx, rows, time.Until(deadline)/3*2)
+
+	outcomes := slices.Repeat([]string{outLeft}, len(group))
+	for i, row := range rows[:tried] {
+		outcomes[i] = outLocked
+		if recorded[row.ID] {
+			outcomes[i] = row.Outcome
+		}
+	}
+	return outcomes, err
+}
+
 // writeOthers is the resultWriter for any result. One query confirms those that CompleteTx has
 // committed, and the rest share a transaction.
 func (r *recorder) writeOthers(ctx context.Context, group []result) ([]string, error) {

@@ -73,6 +73,17 @@ func PgxConnOf(conn any) interface{ Close(context.Context) error } {
 	return pgx
 }
 
+// TestsItself reports whether conn is known to have been pinged as it left its pool, if it was idle
+// for a second. pgx and package sqlconn do that, but lib/pq does not.
+func TestsItself(conn *sql.Conn) (ok bool) {
+	_ = conn.Raw(func(c any) error {
+		_, ok = c.(interface{ PingsAfterIdle() })
+		ok = ok || PgxConnOf(c) != nil
+		return nil
+	})
+	return ok
+}
+
 // PgxConn returns the *pgx.Conn of c, for comparisons only, or nil with another driver.
 func (c *Conn) PgxConn() (pgx any) {
 	_ = c.Raw(func(conn any) error {

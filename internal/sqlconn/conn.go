@@ -155,6 +155,9 @@ func (c *Conn) Close() error {
 	return c.base.Close()
 }
 
+// PingsAfterIdle marks the type for connbudget.TestsItself.
+func (*Conn) PingsAfterIdle() {}
+
 // Unwrap returns the driver's own connection.
 func (c *Conn) Unwrap() driver.Conn {
 	c.exposed = true

@@ -13,6 +13,8 @@ import (
 const cancelRequested = `(cancel=1 OR (SELECT 1 FROM nines_job_events
 	WHERE job_id=nines_jobs.id AND topic+0={cancel} LIMIT 1) IS NOT NULL)`
 
+const setCancelled = `state={done}, outcome='cancelled', done_us={now}, held={no_hold}, order_turn=NULL`
+
 // cancelWaiting cancels those of the locked jobs that wait and meet the conditions in and, and
 // returns them for announce. reason is an expression for their error, or "" to keep that of the
 // last attempt.
@@ -39,7 +41,7 @@ func (s Control) cancelWaiting(ctx context.Context, ids []int64, reason, and str
 		}
 	}
 
-	set := `state={done}, outcome='cancelled', done_us={now}, held={no_hold}, order_turn=NULL`
+	set := setCancelled
 	if reason != "" {
 		set += `, error=` + reason
 	}
@@ -86,6 +88,19 @@ func (s *Store) IfWriterIsSlow(fn func()) (done func() bool) {
 		return func() bool { return false }
 	}
 	return time.AfterFunc(slowWriterDelay, fn).Stop
+}
+
+// CancelPlain cancels a job with one statement if it is free and waits only for its time or a worker,
+// and reports whether it has. All other jobs need CancelMany.
+func (s Control) CancelPlain(ctx context.Context, id int64) (bool, error) {
+	where, args := s.hasID([]int64{id})
+	where += ` AND state*1 IN ({scheduled},{ready}) AND limit_key IS NULL AND order_key IS NULL` +
+		s.ifMySQL(` AND live_key IS NULL`, ``) // see keyFree
+	n, err := s.execIdempotent(ctx, s.updateFreeSQL(setCancelled, where, 1), args...)
+	if n > 0 {
+		s.Events().settleEnded(ctx, []int64{id})
+	}
+	return n > 0, err
 }
 
 // CancelMany cancels the newest jobs first, so that none starts because an older one has ended. It

@@ -9,6 +9,11 @@ import (
 // Without it, failures are not recorded as events.
 const failureHook = "failure hook"
 
+const (
+	insertFailures = `INSERT INTO nines_job_events (topic, job_id) SELECT {failed}, id FROM `
+	hasFailureHook = `EXISTS (SELECT 1 FROM nines_job_locks WHERE name='` + failureHook + `')`
+)
+
 // WantFailures makes all nodes record final failures from now on.
 func (s Events) WantFailures(ctx context.Context) error { return s.createLock(ctx, failureHook) }
 
@@ -18,8 +23,7 @@ func (s Events) reportFailures(ctx context.Context, ids []int64, and string) err
 		return nil
 	}
 	where, args := s.hasID(ids)
-	return s.run(ctx, `INSERT INTO nines_job_events (topic, job_id) SELECT {failed}, id FROM {by_id} WHERE `+where+and+`
-		AND EXISTS (SELECT 1 FROM nines_job_locks WHERE name='`+failureHook+`')`, args...)
+	return s.run(ctx, insertFailures+`{by_id} WHERE `+where+and+` AND `+hasFailureHook, args...)
 }
 
 // Failure is a final failure that the hook has not handled yet.

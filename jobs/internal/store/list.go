@@ -72,6 +72,27 @@ func (s Reports) List(ctx context.Context, f Filter) (_ []Job, err error) {
 	return collect(ctx, s, (*Job).fields, query, args...)
 }
 
+// Count returns the number of jobs that match f, or f.Limit if that is set and lower. f.Before must
+// be set.
+func (s Reports) Count(ctx context.Context, f Filter) (n int, err error) {
+	if f.IDs == nil {
+		if f.IDs, err = s.candidates(ctx, f, false, maxCandidates); err != nil {
+			return 0, err
+		}
+	}
+
+	where, args, err := s.where(f)
+	if err != nil {
+		return 0, err
+	}
+	from := `nines_jobs WHERE id<` + number(f.Before) + where
+	if f.Limit > 0 {
+		from = `(SELECT 1 AS one FROM ` + from + ` LIMIT ` + number(f.Limit) + `) some_jobs`
+	}
+	err = s.one(ctx, `SELECT count(*) FROM `+from, args, &n)
+	return n, err
+}
+
 // StateOf returns a job's state and when it was created, or ErrNotFound.
 func (s Reports) StateOf(ctx context.Context, id int64) (j Job, err error) {
 	err = s.one(ctx, `SELECT state, created_us FROM nines_jobs WHERE id=?`, []any{id}, &j.State, &j.CreatedUS)

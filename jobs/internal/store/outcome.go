@@ -113,12 +113,11 @@ func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (
 }
 
 // liveConn returns a connection that is not known to be dead, so that a database restart does not
-// give the next writes an unknown outcome. pgx checks idle connections itself, but lib/pq does not.
-// A router's handle takes its connection for the ping.
+// give the next writes an unknown outcome. A router's handle takes its connection for the ping.
 func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
 	for tries := 1; ; tries++ {
 		conn, err := connbudget.Take(ctx, s.db)
-		if err != nil || (s.db.DriverName() != "postgres" && !isRouted(conn)) {
+		if err != nil || (!isRouted(conn) && (s.db.DriverName() != "postgres" || connbudget.TestsItself(conn))) {
 			return conn, err
 		}
 

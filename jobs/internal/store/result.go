@@ -75,10 +75,57 @@ func (s Attempts) BoundStatements(ctx context.Context, timeout time.Duration) er
 		return nil
 	}
 
-	ms, args := s.variable(number(min(max(timeout.Milliseconds(), 1), math.MaxInt32)), nil)
-	const current = `CAST(extract(epoch from CAST(current_setting('statement_timeout') AS interval))*1000 AS int)`
-	return s.run(ctx, `SELECT set_config('statement_timeout',
-		CAST(LEAST(CAST(CAST(`+ms+` AS text) AS int), NULLIF(`+current+`,0)) AS text), true)`, args...)
+	ms, args := s.variable(milliseconds(timeout), nil)
+	return s.run(ctx, lowerTimeout("statement_timeout", ms), args...)
+}
+
+// lowerTimeout returns a PostgreSQL query that sets a timeout until the end of the transaction,
+// unless the session has a shorter one. ms is an expression.
+func lowerTimeout(setting, ms string) string {
+	current := `CAST(extract(epoch from CAST(current_setting('` + setting + `') AS interval))*1000 AS int)`
+	return `SELECT set_config('` + setting + `',
+		CAST(LEAST(CAST(CAST(` + ms + ` AS text) AS int), NULLIF(` + current + `,0)) AS text), true)`
+}
+
+func milliseconds(d time.Duration) string {
+	return number(min(max(d.Milliseconds(), 1), math.MaxInt32))
+}
+
+// FinishFree records results on PostgreSQL in one statement, without a transaction. They must have
+// one outcome and owner, different jobs, and no checkpoint. It tries as many of the first as fit,
+// and returns their number and the jobs that it has changed. It leaves jobs that are locked, stale,
+// cancelled or superseded to Finish.
+//
+// A trigger may wait for a lock for at most lockWait, because a statement that the client has given
+// up would keep the jobs locked. A running statement cannot change its statement_timeout.
+func (s Attempts) FinishFree(ctx context.Context, results []Result, lockWait time.Duration) (tried int, recorded map[int64]bool, err error) {
+	for first := range chunkBySize(results, batchSize, (*Result).size) {
+		results = first
+		break
+	}
+
+	set, args := s.assignments(results)
+	attempt, attemptArgs := s.perResult(results, `bigint`, func(r Result) any { return r.Number })
+	started, startedArgs := s.perResult(results, `bigint`, func(r Result) any { return r.StartedUS })
+	args = slices.Concat(args, []any{`{` + numbers(jobsOfResults(results)) + `}`}, attemptArgs, startedArgs,
+		[]any{milliseconds(lockWait)})
+	where := s.idInArray(`?`) + ` AND attempt+0=` + attempt + ` AND started_us+0=` + started +
+		` AND owner=` + s.quote(results[0].Owner) + ` AND state*1={running} AND (` + lowerTimeout("lock_timeout", `?`) + `) IS NOT NULL`
+	if results[0].requeues() {
+		where += s.mayRequeue()
+	}
+
+	query := `WITH ended AS (` + s.updateFreeSQL(set, where, len(results)) + ` RETURNING id)`
+	if results[0].fails() {
+		query += `, reported AS (` + insertFailures + `ended WHERE ` + hasFailureHook + `)`
+	}
+	ids, err := s.ids(ctx, query+` SELECT id FROM ended`, args...)
+
+	recorded = make(map[int64]bool, len(ids))
+	for _, id := range ids {
+		recorded[id] = true
+	}
+	return len(results), recorded, err
 }
 
 // FinishMany records results with a few statements for each outcome, until the given time. It

@@ -18,6 +18,8 @@ const (
 	appConns = 10
 	// connLifetime lets the pools follow a name that has moved, and ends sessions with outdated settings.
 	connLifetime = 30 * time.Minute
+	// connIdleTime gives the server back the connections that a burst has opened.
+	connIdleTime = time.Minute
 	// sqliteConns is the limit of the pool that the application and the parts share on SQLite.
 	sqliteConns = 16
 	// sqliteWait is how long Connect waits for another process that is creating the same file.

@@ -87,7 +87,7 @@ func checkDataSource(driverName string, d dialect.Dialect, dataSource string) er
 	return nil
 }
 
-// openPool returns a pool that keeps all of its connections while they are idle. It does not dial.
+// openPool returns a pool that keeps all of its connections between bursts. It does not dial.
 func (s *source) openPool(limit int) (*sql.DB, error) {
 	pool, err := sql.Open(s.driverName, s.complete)
 	if err == nil && dialect.IsLibPQ(pool.Driver()) {
@@ -101,6 +101,7 @@ func (s *source) openPool(limit int) (*sql.DB, error) {
 	pool.SetMaxIdleConns(limit)
 	if s.dialect != dialect.SQLite {
 		pool.SetConnMaxLifetime(connLifetime)
+		pool.SetConnMaxIdleTime(connIdleTime)
 	}
 	return pool, nil
 }

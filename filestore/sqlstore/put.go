@@ -200,6 +200,11 @@ func (u *upload) publish(ctx context.Context) error {
 	return err
 }
 
+// onConflictReplace makes an INSERT into nines_files replace a file, except on MySQL.
+const onConflictReplace = ` ON CONFLICT (name) DO UPDATE SET version=excluded.version,size=excluded.size,
+	sha256=excluded.sha256,modified_us=excluded.modified_us,attributes=excluded.attributes,
+	content=excluded.content`
+
 // writeRow writes the file's row in nines_files, and reports whether the condition of u.opts held.
 func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error) {
 	statement := `INSERT INTO nines_files (version,size,sha256,modified_us,attributes,content,name)
@@ -221,9 +226,7 @@ func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error)
 			sha256=VALUES(sha256),modified_us=VALUES(modified_us),attributes=VALUES(attributes),
 			content=VALUES(content)`
 	default:
-		statement += ` ON CONFLICT (name) DO UPDATE SET version=excluded.version,size=excluded.size,
-			sha256=excluded.sha256,modified_us=excluded.modified_us,attributes=excluded.attributes,
-			content=excluded.content`
+		statement += onConflictReplace
 	}
 
 	written, err := u.db.affects(ctx, q, statement, args...)

@@ -1,0 +1,63 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/expiring"
+)
+
+// renameOnPostgres is the transaction of Rename as one statement. $1 is the old name.
+const renameOnPostgres = `WITH gone AS (DELETE FROM nines_files WHERE name=$1 RETURNING *),
+	named AS (UPDATE nines_file_versions SET name=$2 WHERE version=(SELECT version FROM gone))
+	INSERT INTO nines_files (name,version,size,sha256,modified_us,attributes,content)
+	SELECT $2,version,size,sha256,{now},attributes,content FROM gone` + onConflictReplace
+
+// Rename gives a file's row another name. Its version's row must get that name in the same
+// transaction, or the sweep would take the chunks for unused; see isNamed. The file gets a new time,
+// because it may replace a newer one that a client has cached.
+func (d *driver) Rename(ctx context.Context, from, to string) error {
+	if from == to {
+		return errors.ErrUnsupported
+	}
+	defer d.noteChange(ctx)
+
+	if d.db.Dialect == dialect.Postgres {
+		moved, err := d.db.decide(ctx, func(ctx context.Context, q expiring.Querier) (bool, error) {
+			return d.db.affects(ctx, q, renameOnPostgres, []byte(from), []byte(to))
+		})
+		if err == nil && !moved {
+			return fs.ErrNotExist
+		}
+		return err
+	}
+
+	_, err := d.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
+		return true, d.db.Transact(ctx, func(q expiring.Querier) error {
+			return d.renameInTx(ctx, q, []byte(from), []byte(to))
+		})
+	})
+	if dialect.Is(err, dialect.Duplicate) { // Another writer has just created to.
+		return errors.ErrUnsupported
+	}
+	return err
+}
+
+func (d *driver) renameInTx(ctx context.Context, q expiring.Querier, from, to []byte) error {
+	if _, err := d.db.affects(ctx, q, `DELETE FROM nines_files WHERE name=?`, to); err != nil {
+		return err
+	}
+
+	moved, err := d.db.affects(ctx, q, `UPDATE nines_files SET name=?,modified_us={now} WHERE name=?`, to, from)
+	if err != nil {
+		return err
+	} else if !moved {
+		return fs.ErrNotExist
+	}
+
+	_, err = d.db.affects(ctx, q, `UPDATE nines_file_versions SET name=?
+		WHERE version=(SELECT version FROM nines_files WHERE name=?)`, to, to)
+	return err
+}

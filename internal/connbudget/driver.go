@@ -73,12 +73,18 @@ func PgxConnOf(conn any) interface{ Close(context.Context) error } {
 	return pgx
 }
 
+// wrappedConn is a connection of package sqlconn.
+type wrappedConn interface {
+	PingsAfterIdle() bool
+	WrapsLibPQ() bool
+}
+
 // TestsItself reports whether conn is known to have been pinged as it left its pool, if it was idle
 // for a second. pgx and package sqlconn do that, but lib/pq does not.
 func TestsItself(conn *sql.Conn) (ok bool) {
 	_ = conn.Raw(func(c any) error {
-		_, ok = c.(interface{ PingsAfterIdle() })
-		ok = ok || PgxConnOf(c) != nil
+		w, wrapped := c.(wrappedConn)
+		ok = (wrapped && w.PingsAfterIdle()) || PgxConnOf(c) != nil
 		return nil
 	})
 	return ok

@@ -155,8 +155,11 @@ func (c *Conn) Close() error {
 	return c.base.Close()
 }
 
-// PingsAfterIdle marks the type for connbudget.TestsItself.
-func (*Conn) PingsAfterIdle() {}
+// PingsAfterIdle reports whether ResetSession tests a connection that has been idle.
+func (c *Conn) PingsAfterIdle() bool { return c.pool.AtMostOnce }
+
+// WrapsLibPQ reports whether the driver is lib/pq.
+func (c *Conn) WrapsLibPQ() bool { return c.pool.Blocks }
 
 // Unwrap returns the driver's own connection.
 func (c *Conn) Unwrap() driver.Conn {

@@ -21,6 +21,7 @@ import (
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/logqueue"
+	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/wsfanout"
 )
@@ -181,6 +182,7 @@ func (a *App) open(ctx context.Context, db any, name string, o Options) error {
 		}
 	}
 
+	migrate.ShareLedger(a.db, connbudget.BackgroundOf(a.db))
 	if err := a.createNode(ctx, name, o); err != nil {
 		return err
 	}

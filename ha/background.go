@@ -1,10 +1,12 @@
 package ha
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/nines-go/nines"
@@ -79,11 +81,9 @@ func requireSameDatabase(ctx context.Context, program, background *nines.DB) err
 			background.DriverName(), program.DriverName(), remedy)}
 	}
 
-	want, err := locate(ctx, program)
-	if err != nil {
-		return err
-	}
-	got, err := locate(ctx, background)
+	want, got, err := readBoth(program, background, func(db *nines.DB) (dbsettings.Location, error) {
+		return locate(ctx, db)
+	})
 	if err != nil {
 		return err
 	}
@@ -128,11 +128,9 @@ func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB)
 		return err
 	}
 
-	want, err := dbsettings.Read(ctx, a.db, d)
-	if err != nil {
-		return err
-	}
-	got, err := dbsettings.Read(ctx, background, d)
+	want, got, err := readBoth(a.db, background, func(db *nines.DB) (dbsettings.Settings, error) {
+		return dbsettings.Read(ctx, db, d)
+	})
 	if err != nil {
 		return err
 	}
@@ -190,4 +188,14 @@ func (p backgroundPool) Check(ctx context.Context) error {
 	return health.Failure(
 		errors.New("ha: the background pool and the application's pool reach different database servers"),
 		"stop the old master or end its sessions, and point both pools at the new one")
+}
+
+// readBoth calls read for the two pools at the same time.
+func readBoth[T any](program, background *nines.DB, read func(*nines.DB) (T, error)) (want, got T, err error) {
+	var wg sync.WaitGroup
+	var backgroundErr error
+	wg.Go(func() { got, backgroundErr = read(background) })
+	want, err = read(program)
+	wg.Wait()
+	return want, got, cmp.Or(err, backgroundErr)
 }

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -51,25 +52,11 @@ func (m *migrator) readLedger(ctx context.Context) error {
 	m.ledger = "nines_migrations"
 	if found.Valid {
 		m.ledger = m.quote(found.String) + ".nines_migrations"
-		byName := map[string]*file{"": m.unrelated}
-		for _, f := range m.files {
-			byName[f.name] = f
-		}
-
-		var name string
-		var r row
-		err := m.each(ctx, m.onLedger(`SELECT file, step, sum FROM %s WHERE name=?`),
-			[]any{m.name}, []any{&name, &r.step, &r.sum}, func() {
-				m.known = true
-				if byName[name] == nil {
-					m.gone[name] = newFile(name)
-					byName[name] = m.gone[name]
-				}
-				byName[name].recorded[r.step] = r.sum
-			})
+		entries, err := m.readEntries(ctx, found == current)
 		if err != nil {
 			return err
 		}
+		m.adopt(entries)
 	}
 
 	// A ledger further down the search path counts only if it already knows these files.
@@ -87,6 +74,51 @@ func (m *migrator) readLedger(ctx context.Context) error {
 		m.ledger = m.quote(current.String) + ".nines_migrations"
 	}
 	return nil
+}
+
+// readEntries returns the rows of the schema, and possibly those of others. A ledger that is not in
+// the current schema of the database is not shared, because it may not count for each part.
+func (m *migrator) readEntries(ctx context.Context, isCurrent bool) (entries []entry, err error) {
+	query := `SELECT name, file, step, sum FROM %s`
+	var args []any
+	shares := m.shared != nil && m.shared.Load() == nil && isCurrent
+	if !shares {
+		query += ` WHERE name=?`
+		args = []any{m.name}
+	}
+
+	var e entry
+	err = m.each(ctx, m.onLedger(query), args, []any{&e.schema, &e.file, &e.step, &e.sum}, func() {
+		if !shares { // MySQL may ignore case in the comparison.
+			e.schema = m.name
+		}
+		entries = append(entries, e)
+	})
+	if err == nil && shares {
+		m.shared.Store(&reading{m.mode, entries})
+	}
+	return entries, err
+}
+
+// adopt gives the files their rows.
+func (m *migrator) adopt(entries []entry) {
+	m.gone = map[string]*file{}
+	byName := map[string]*file{"": m.unrelated}
+	for _, f := range m.files {
+		byName[f.name] = f
+	}
+
+	for _, e := range entries {
+		if e.schema != m.name {
+			continue
+		}
+		m.known = true
+		if byName[e.file] == nil {
+			m.gone[e.file] = newFile(e.file)
+			byName[e.file] = m.gone[e.file]
+		}
+		byName[e.file].recorded[e.step] = e.sum
+	}
 }
 
 // onLedger rebinds query, and puts the ledger's name in place of its %s.
@@ -149,25 +181,29 @@ func (m *migrator) checkEdits(f *file, statements []*statement) error {
 
 // record inserts the rows of the statements that are not done.
 func (m *migrator) record(ctx context.Context, f *file, statements []*statement) error {
+	var rows []row
 	for _, s := range statements {
-		if f.done(s) {
-			continue
-		}
-		if err := m.insert(ctx, f, s.rows); err != nil {
-			return err
+		if !f.done(s) {
+			rows = append(rows, s.rows...)
 		}
 	}
-	return nil
+	return m.insert(ctx, f, rows)
 }
+
+// rowsPerInsert keeps a statement far below each dialect's limit of parameters.
+const rowsPerInsert = 200
 
 // insert adds those of the rows that the ledger lacked when it was last read.
 func (m *migrator) insert(ctx context.Context, f *file, rows []row) error {
-	for _, r := range rows {
-		if f.recorded[r.step] != "" {
-			continue
+	missing := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return f.recorded[r.step] != "" })
+	for some := range slices.Chunk(missing, rowsPerInsert) {
+		var args []any
+		for _, r := range some {
+			args = append(args, m.name, f.name, r.step, r.sum)
 		}
-		query := m.onLedger(`INSERT INTO %s (name, file, step, sum) VALUES (?,?,?,?)`)
-		if err := m.exec(ctx, query, m.name, f.name, r.step, r.sum); err != nil {
+
+		query := `INSERT INTO %s (name, file, step, sum) VALUES (?,?,?,?)` + strings.Repeat(`,(?,?,?,?)`, len(some)-1)
+		if err := m.exec(ctx, m.onLedger(query), args...); err != nil {
 			return err
 		}
 	}

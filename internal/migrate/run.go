@@ -15,7 +15,9 @@ func (m *migrator) runFile(ctx context.Context, f *file) error {
 	joined := func(previous, s *statement) bool {
 		shareChunk := previous.last == s.first
 		canCommitTogether := !previous.Outside && !s.Outside && m.dialect != dialect.MySQL
-		return s.Joined || (shareChunk && canCommitTogether)
+		// New built-in tables have no users yet whom a longer transaction could block.
+		unused := m.builtin && !m.upgrade
+		return s.Joined || ((shareChunk || unused) && canCommitTogether)
 	}
 	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
 

@@ -14,9 +14,9 @@ import (
 // cache that the program already has, use [App.Invalidator].
 //
 // Node and DB default to those of the App, so the cache is emptied after a failover, at the cost of
-// one query a second. Cache always sets DeferAtStartup, so that commands and startup code can
-// invalidate entries without Serve. The cache appears in the console and the metrics, and need not
-// be closed.
+// one query a second for all caches. Cache always sets DeferAtStartup, so that commands and startup
+// code can invalidate entries without Serve. The cache appears in the console and the metrics, and
+// need not be closed.
 //
 // It returns an error if the App has a cache or an invalidator with that name, and with
 // Options.NoLinks.

@@ -3,6 +3,8 @@ package cache
 import (
 	"context"
 	"fmt"
+	"maps"
+	"sync"
 	"time"
 
 	"github.com/nines-go/nines/cluster"
@@ -31,12 +33,79 @@ func checkDB(db cluster.DB) []error {
 	return nil
 }
 
-// watchDatabase empties the cache whenever another server responds, because that one may lack
-// commits that the entries reflect. The first response counts too, since entries may precede it.
-// It returns when the Invalidator is closed or the Node has stopped.
+// A watchKey names the Invalidators that share one serverWatch.
+type watchKey struct {
+	node *cluster.Node
+	pool any // see connbudget.Key
+}
+
+// A serverWatch empties its caches whenever another server responds, because that one may lack
+// commits that the entries reflect.
+type serverWatch struct {
+	key watchKey
+	db  cluster.DB
+	// members says of each Invalidator whether it awaits its first response. That one counts as a
+	// change, since entries may precede it. watchesMu guards the map.
+	members map[*Invalidator]bool
+}
+
+var (
+	watchesMu sync.Mutex
+	watches   = map[watchKey]*serverWatch{}
+)
+
+// watchDatabase adds inv to the watch of its Node and pool. The first caller runs that watch, and
+// returns when all of its Invalidators are closed or the Node has stopped.
 func (inv *Invalidator) watchDatabase() {
-	d, _ := dialect.Of(inv.cfg.DB.DriverName())
-	pool := connbudget.Pool{DB: inv.cfg.DB, Dialect: d, Part: "cache"}
+	key := watchKey{inv.cfg.Node, connbudget.Key(inv.cfg.DB)}
+	watchesMu.Lock()
+	w, running := watches[key]
+	if !running {
+		w = &serverWatch{key: key, db: inv.cfg.DB, members: map[*Invalidator]bool{}}
+		watches[key] = w
+	}
+	w.members[inv] = true
+	watchesMu.Unlock()
+
+	if !running {
+		w.run()
+	}
+}
+
+// continues reports whether the watch has more to do, and otherwise ends it.
+func (w *serverWatch) continues(query string) bool {
+	stopped := query == "" || w.key.node.Alive() == nil
+	watchesMu.Lock()
+	defer watchesMu.Unlock()
+	maps.DeleteFunc(w.members, func(inv *Invalidator, _ bool) bool { return stopped || inv.closed.Load() })
+	if len(w.members) == 0 {
+		delete(watches, w.key)
+	}
+	return len(w.members) > 0
+}
+
+// empty empties the caches that await their first response, or all of them.
+func (w *serverWatch) empty(all bool) {
+	var due []*Invalidator
+	watchesMu.Lock()
+	for inv, first := range w.members {
+		if first || all {
+			due = append(due, inv)
+		}
+		w.members[inv] = false
+	}
+	watchesMu.Unlock()
+
+	for _, inv := range due {
+		if !inv.closed.Load() {
+			inv.apply(invalidation{all: true})
+		}
+	}
+}
+
+func (w *serverWatch) run() {
+	d, _ := dialect.Of(w.db.DriverName())
+	pool := connbudget.Pool{DB: w.db, Dialect: d, Part: "cache"}
 	query := d.ServerQuery()
 	servers := recentServers{ages: map[string]int{}}
 	ctx := connbudget.Poll(context.Background())
@@ -45,7 +114,7 @@ func (inv *Invalidator) watchDatabase() {
 	// programLags is set, entries may still come from the old server, so the cache is emptied again
 	// once that pool has followed.
 	programLags := false
-	for ; query != "" && !inv.closed.Load() && inv.cfg.Node.Alive() != nil; time.Sleep(watchInterval) {
+	for ; w.continues(query); time.Sleep(watchInterval) {
 		server := identifyServer(ctx, pool, query)
 		if server == "" {
 			continue
@@ -59,10 +128,7 @@ func (inv *Invalidator) watchDatabase() {
 			programLags = false
 			changed = true
 		}
-
-		if changed && !inv.closed.Load() {
-			inv.apply(invalidation{all: true})
-		}
+		w.empty(changed)
 	}
 }
 

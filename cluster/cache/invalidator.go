@@ -44,7 +44,8 @@ type InvalidatorConfig struct {
 	// when it has joined.
 	DeferAtStartup bool
 	// DB is the master of the database that the entries come from. If it is set, the cache is emptied
-	// about a second after a failover, which may have lost commits. That costs one query a second.
+	// about a second after a failover, which may have lost commits. That costs one query a second,
+	// for all caches of a Node and pool together.
 	// A return to a server that responded in the last 30 s takes that long to notice.
 	DB cluster.DB
 }

@@ -43,7 +43,7 @@ func TestUnusedMutexesAreDeletedTogether(t *testing.T) {
 				require.NoError(t, tx.Select(&locked, `SELECT name FROM nines_lease_terms WHERE name='mutex:old7' FOR UPDATE`))
 			}
 
-			require.NoError(t, hold(t, db, "m").Unlock(timing.Context(t)))
+			require.NoError(t, hold(t, db, "new").Unlock(timing.Context(t)))
 			for _, table := range []string{"nines_lease_beats", "nines_lease_terms"} {
 				var left []string
 				require.NoError(t, db.Select(&left, `SELECT name FROM `+table+` WHERE name LIKE 'mutex:old%'`))
@@ -82,7 +82,7 @@ func TestUnusedMutexesAreDeletedDespiteOldStatistics(t *testing.T) {
 				FROM nines_lease_terms WHERE name LIKE 'mutex:old%'`)
 			db.MustExec(`UPDATE nines_lease_beats SET expires_us=0 WHERE name='swept mutexes'`)
 
-			mutex, err := election.NewMutexWithOptions(db, "m", nil)
+			mutex, err := election.NewMutexWithOptions(db, "new", nil)
 			require.NoError(t, err)
 			held, err := mutex.TryLock(timing.Context(t))
 			require.NoError(t, err)

@@ -173,13 +173,8 @@ func newApp(name string, o Options) (*App, error) {
 func (a *App) open(ctx context.Context, db any, name string, o Options) error {
 	defer a.flushLogs() // A program exits if it fails.
 
-	if err := a.connect(ctx, db, o.WaitForDatabase); err != nil {
+	if err := a.connectPools(ctx, db, o); err != nil {
 		return err
-	}
-	if o.BackgroundDB != nil {
-		if err := a.connectBackground(ctx, o); err != nil {
-			return fmt.Errorf("%s: %w", a.backgroundName(), err)
-		}
 	}
 
 	migrate.ShareLedger(a.db, connbudget.BackgroundOf(a.db))

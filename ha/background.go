@@ -29,20 +29,46 @@ var errOtherServer = errors.New("it reaches another database server than the app
 // A mismatch is a difference between the pools that no failover explains.
 type mismatch struct{ error }
 
-// connectBackground moves the background work of a.db to Options.BackgroundDB, after checking that
-// this pool is suitable.
-func (a *App) connectBackground(ctx context.Context, o Options) error {
-	deadline := time.Now().Add(o.WaitForDatabase)
-	if o.WaitForDatabase > 0 {
-		if err := a.awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase); err != nil {
-			return err
-		}
+// connectPools reaches the application's pool and the background pool at the same time. An error of
+// the former comes first.
+func (a *App) connectPools(ctx context.Context, db any, o Options) error {
+	if o.BackgroundDB == nil {
+		return a.connect(ctx, db, o.WaitForDatabase)
 	}
-	background, err := nines.WrapDB(ctx, o.BackgroundDB)
-	if err != nil {
+
+	var background *nines.DB
+	var err error
+	var wg sync.WaitGroup
+	reaching, cancel := context.WithCancel(ctx)
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { background, err = a.reachBackground(reaching, o) })
+	if err := a.connect(ctx, db, o.WaitForDatabase); err != nil {
 		return err
 	}
 
+	if wg.Wait(); err == nil {
+		err = a.connectBackground(ctx, background, o)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", a.backgroundName(), err)
+	}
+	return nil
+}
+
+func (a *App) reachBackground(ctx context.Context, o Options) (*nines.DB, error) {
+	if o.WaitForDatabase > 0 {
+		if err := a.awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase); err != nil {
+			return nil, err
+		}
+	}
+	return nines.WrapDB(ctx, o.BackgroundDB)
+}
+
+// connectBackground moves the background work of a.db to Options.BackgroundDB, after checking that
+// this pool is suitable.
+func (a *App) connectBackground(ctx context.Context, background *nines.DB, o Options) error {
+	deadline := time.Now().Add(o.WaitForDatabase)
 	if background.DB == a.db.DB {
 		return errors.New("it is the application's pool: open a second one, or leave the option out")
 	}

@@ -225,7 +225,10 @@ func (c *Contender) take(ctx context.Context) (*Grant, error) {
 	defer cancel()
 
 	began := time.Now()
-	sweepErr := c.sweep(ctx, c.seen.Identity)
+	var sweepErr error
+	if c.needsSweep(c.seen) {
+		sweepErr = c.sweep(ctx, c.seen.Identity)
+	}
 	got, err := c.takeWithError(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)
 	switch got.Outcome {
 	case core.Granted:

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -22,6 +23,12 @@ const (
 	sweepInterval = 10 * time.Second
 	sweepBatch    = 500
 )
+
+// needsSweep reports whether the acquisition of a row must call sweep. Rows pile up only through new
+// names, and sweptRow must learn of a new server. On MySQL, excludesFailback also relies on its term.
+func (s *Store) needsSweep(r core.Row) bool {
+	return s.Dialect != dialect.Postgres || r.Beat == 0 || r.Server != r.Identity
+}
 
 // sweep deletes the rows of unused mutexes if that is due. The caller must be entitled to acquire a
 // mutex on the given server.

@@ -155,8 +155,8 @@ type Proof struct {
 
 	// The result of the last call of announce. It belongs to the goroutine of Run.
 	announced, announceFailed bool
-	// lacksID is set while the store has no ID although a member has published one. It belongs to the
-	// goroutine of Run.
+	// lacksID is the error for a store without an ID, after the members that had one have left. It
+	// belongs to the goroutine of Run.
 	lacksID error
 
 	// reused is the probe file that each round of probes overwrites. It belongs to the goroutine of

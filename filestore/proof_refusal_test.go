@@ -3,6 +3,7 @@ package filestore_test
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"strings"
 	"testing"
@@ -150,19 +151,69 @@ func TestEmptyStoreStaysWrongAfterItsPeersHaveLeft(t *testing.T) {
 		first := startAsInUse(t, n.Join("a"), shared, 0)
 		synctest.Wait()
 		empty := memstore.Open()
-		startAsInUse(t, n.Join("b"), empty, 0)
+		wrong := startAsInUse(t, n.Join("b"), empty, 0)
 		synctest.Wait()
 
 		require.NoError(t, first.Shutdown(t.Context()))
 		n.Leave("a")
 		time.Sleep(time.Minute)
 		requireRefusal(t, empty)
+		require.ErrorContains(t, wrong.Check(t.Context()), "restart this node to begin with an empty one")
 
 		restarted := startAsInUse(t, n.Join("c"), shared, 0)
 		time.Sleep(time.Minute)
 		require.False(t, isUnready(restarted))
 		require.NoError(t, writeKey(t, shared))
 		requireRefusal(t, empty)
+	})
+}
+
+// The node that started first had the wrong store, and the right one has never been used.
+func TestEmptyStoreIsRightOnceAnotherNodeBeginsWithIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(fakecluster.Net)
+		first := startAsInUse(t, n.Join("a"), memstore.Open(), 0)
+		synctest.Wait()
+		shared := memstore.Open()
+		waiting, _ := filestoretest.NewFaults(shared)
+		proof := startAsInUse(t, n.Join("b"), waiting, 0)
+		synctest.Wait()
+		require.NoError(t, first.Shutdown(t.Context()))
+		n.Leave("a")
+
+		corrected, _ := filestoretest.NewFaults(shared)
+		startAsInUse(t, n.Join("c"), corrected, 0)
+		time.Sleep(10 * time.Second)
+		require.NoError(t, proof.Check(t.Context()))
+		require.NoError(t, writeKey(t, waiting))
+		require.NoError(t, writeKey(t, corrected))
+	})
+}
+
+// slowResponses is a driver whose reads take a second to return what they have found.
+type slowResponses struct{ filestore.Driver }
+
+func (d slowResponses) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	defer time.Sleep(time.Second)
+	return d.Driver.Get(ctx, key, opts)
+}
+
+func TestIDThatAPeerCreatesDuringTheReadIsNotTakenForAnotherStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(fakecluster.Net)
+		shared := memstore.Open()
+		a, b := n.Join("a"), n.Join("b")
+		slow := filestore.Wrap(shared, func(d filestore.Driver) filestore.Driver { return slowResponses{d} })
+		late := startAsInUse(t, b, slow, 0)
+		synctest.Wait()
+		fast, _ := filestoretest.NewFaults(shared)
+		startAsInUse(t, a, fast, 0)
+
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			require.NoError(t, writeKey(t, slow))
+		}
+		require.True(t, late.Stats().Established)
 	})
 }
 

@@ -139,7 +139,8 @@ func (p *Proof) trackIO(call func() error) error {
 //
 // If the store has no ID, checkStoreID creates one, but only if no live member has published one.
 // Otherwise the cluster already has a store, and this one must be an empty mount point or the wrong
-// directory. It stays so after that member has left, because the cluster's files are still elsewhere.
+// directory. It stays so after that member has left, because the cluster's files are still
+// elsewhere.
 func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	p.mu.Lock()
 	known := p.storeID
@@ -151,14 +152,15 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 		alive = nil
 	}
 
+	// The tags come first, because a member may create the ID in this very store during the read.
+	member, published := p.publishedID(alive)
 	b, err := p.cfg.Store.read(ctx, storeIDKey)
 	if errors.Is(err, fs.ErrNotExist) {
-		for _, other := range alive {
-			if tag := p.cfg.Cluster.Tag(other, idTag); other != p.cfg.Cluster.ID() && tag != "" {
-				p.lacksID = fmt.Errorf("%w: this store has no ID, member %s has one with ID %s: "+
-					"give all nodes the same directory or bucket", ErrNotShared, other, tag)
-				break
-			}
+		if published != "" {
+			p.lacksID = fmt.Errorf("%w: this store has no ID, member %s had one with ID %s: "+
+				"mount that store, or restart this node to begin with an empty one", ErrNotShared, member, published)
+			return fmt.Errorf("%w: this store has no ID, member %s has one with ID %s: "+
+				"give all nodes the same directory or bucket", ErrNotShared, member, published)
 		}
 		if p.lacksID != nil {
 			return p.lacksID
@@ -192,6 +194,16 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 		return nil
 	}
 	return p.cfg.Cluster.SetTag(idTag, id)
+}
+
+// publishedID returns the first of the other members that has published a store ID, and that ID.
+func (p *Proof) publishedID(alive []string) (member, id string) {
+	for _, other := range alive {
+		if tag := p.cfg.Cluster.Tag(other, idTag); other != p.cfg.Cluster.ID() && tag != "" {
+			return other, tag
+		}
+	}
+	return "", ""
 }
 
 // createStoreID writes a random store ID and returns the ID that the store holds afterwards, which

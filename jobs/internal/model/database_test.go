@@ -129,7 +129,7 @@ func withoutSweep(query string) string {
 	const sweeps = "SELECT (SELECT min(after_id) FROM nines_job_waits) IS NOT NULL,"
 	switch {
 	case strings.HasPrefix(query, sweeps):
-		return sweeps + " 1=0, 1=0, 1=0, 1=0, 1=0"
+		return sweeps + " 1=0, 1=0, 1=0, 1=0"
 	case strings.HasPrefix(query, "SELECT place FROM nines_job_sweeps") && !strings.Contains(query, "'turn "):
 		return `SELECT '{"N":9000000000000000000}'` // past the last page
 	}

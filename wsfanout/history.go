@@ -116,16 +116,16 @@ var unknownPosition = relay.Oldest
 // attach subscribes from a cursor and waits for the answer. The subscription lasts until close.
 // The answer may hold records outside the window.
 func (r *historyReader) attach(ctx context.Context, from cursor.Cursor, w wire.Window) (*home.Answer, error) {
-	return r.attachWith(ctx, from, w, func(id home.ClientID) { r.proto.mesh.AttachWindow(r.proto.now(), id, r.topic, from, w) })
+	return r.await(ctx, r.request(from, w, func(id home.ClientID) { r.proto.mesh.AttachWindow(r.proto.now(), id, r.topic, from, w) }))
 }
 
-// attachCurrent is attach for an answer that the leader gives after the call has begun.
-func (r *historyReader) attachCurrent(ctx context.Context, from cursor.Cursor) (*home.Answer, error) {
-	return r.attachWith(ctx, from, wire.Window{}, func(id home.ClientID) { r.proto.mesh.AttachCurrent(r.proto.now(), id, r.topic, from) })
+// requestCurrent subscribes for an answer that the leader gives after the call has begun.
+func (r *historyReader) requestCurrent(from cursor.Cursor, w wire.Window) <-chan *home.Answer {
+	return r.request(from, w, func(id home.ClientID) { r.proto.mesh.AttachCurrent(r.proto.now(), id, r.topic, from, w) })
 }
 
-// attachWith subscribes by calling inMesh, unless the hub has a Broker, and waits for the answer.
-func (r *historyReader) attachWith(ctx context.Context, from cursor.Cursor, w wire.Window, inMesh func(home.ClientID)) (*home.Answer, error) {
+// request subscribes by calling inMesh, unless the hub has a Broker.
+func (r *historyReader) request(from cursor.Cursor, w wire.Window, inMesh func(home.ClientID)) <-chan *home.Answer {
 	pr := r.proto
 	answer := make(chan *home.Answer, 1)
 	id := home.ClientID(readerBit | pr.readers.lastID.Add(1))
@@ -139,13 +139,16 @@ func (r *historyReader) attachWith(ctx context.Context, from cursor.Cursor, w wi
 			inMesh(id)
 		}
 	})
+	return answer
+}
 
+func (r *historyReader) await(ctx context.Context, answer <-chan *home.Answer) (*home.Answer, error) {
 	select {
 	case a := <-answer:
 		return a, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
-	case <-pr.life.Done():
+	case <-r.proto.life.Done():
 		return nil, ErrClosed
 	}
 }
@@ -158,17 +161,21 @@ func (r *historyReader) close() {
 	}
 }
 
+// join subscribes at the end of the topic. Without that, the next request could fetch the whole log.
+func (r *historyReader) join(ctx context.Context) (*home.Answer, error) {
+	if err := r.proto.cfg.checkTopic(r.topic); err != nil {
+		return nil, err
+	}
+	if err := r.proto.requireReady(ctx); err != nil {
+		return nil, err
+	}
+	return r.attach(ctx, cursor.Cursor{}, wire.Window{})
+}
+
 // position brings this node's subscription to the topic up to date with the leader and returns the
 // position of the last record.
 func (r *historyReader) position(ctx context.Context) (cursor.Position, error) {
-	if err := r.proto.cfg.checkTopic(r.topic); err != nil {
-		return cursor.Position{}, err
-	}
-	if err := r.proto.requireReady(ctx); err != nil {
-		return cursor.Position{}, err
-	}
-
-	a, err := r.attach(ctx, cursor.Cursor{}, wire.Window{})
+	a, err := r.join(ctx)
 	if err != nil {
 		return cursor.Position{}, err
 	}
@@ -176,7 +183,7 @@ func (r *historyReader) position(ctx context.Context) (cursor.Position, error) {
 	// The first answer may come from this node's ring. The leader gives the second, and starts it
 	// at the last record of the epoch that the cursor claims to have seen.
 	seen := []cursor.Position{{Epoch: a.Start.Epoch, Offset: math.MaxUint64}}
-	if a, err = r.attachCurrent(ctx, cursor.Cursor{Pos: unknownPosition, Seen: seen}); err != nil {
+	if a, err = r.await(ctx, r.requestCurrent(cursor.Cursor{Pos: unknownPosition, Seen: seen}, wire.Window{})); err != nil {
 		return cursor.Position{}, err
 	}
 
@@ -210,12 +217,16 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 	}
 	from = cmp.Or(from, unknownPosition)
 
+	w := wire.Window{Limit: min(o.Limit, math.MaxInt32), Newest: o.Newest && o.Limit > 0}
+	if r.proto.mesh != nil && from == unknownPosition && before.IsZero() {
+		return r.firstPage(ctx, w)
+	}
+
 	end, err := r.position(ctx)
 	if err != nil {
 		return page, nil, err
 	}
 
-	w := wire.Window{Limit: min(o.Limit, math.MaxInt32), Newest: o.Newest && o.Limit > 0}
 	if !before.IsZero() {
 		// This window is empty: the answer only shows whether the log has the position.
 		a, err := r.attach(ctx, cursor.Cursor{Pos: before}, wire.Window{Before: 1})
@@ -239,7 +250,37 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 		return page, nil, err
 	}
 
-	page.Gap = a.Kind == home.Gapped && from != unknownPosition
+	page, envelopes = r.pageOf(a, w, end.Offset)
+	page.Gap = page.Gap || (a.Kind == home.Gapped && from != unknownPosition)
+	return page, envelopes, nil
+}
+
+// firstPage is history without After and Before on a hub without a Broker. Only the leader can answer
+// for the start of a topic, so the page is current without waiting for the position.
+func (r *historyReader) firstPage(ctx context.Context, w wire.Window) (page HistoryPage, envelopes []delivery.Envelope, err error) {
+	if _, err := r.join(ctx); err != nil {
+		return page, nil, err
+	}
+
+	answer := r.requestCurrent(cursor.Cursor{Pos: unknownPosition}, w)
+	var end cursor.Position
+	if w.Limit > 0 && !w.Newest { // More needs it.
+		if end, err = r.position(ctx); err != nil {
+			return page, nil, err
+		}
+	}
+
+	a, err := r.await(ctx, answer)
+	if err != nil {
+		return page, nil, err
+	}
+	page, envelopes = r.pageOf(a, w, end.Offset)
+	return page, envelopes, nil
+}
+
+// pageOf returns the records of an answer that are in a window. The topic is known to reach the
+// offset end.
+func (r *historyReader) pageOf(a *home.Answer, w wire.Window, end uint64) (page HistoryPage, envelopes []delivery.Envelope) {
 	page.Next = Position{Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
 	first, last := w.Select(a.Records)
 	for _, rec := range a.Records[first:last] {
@@ -254,9 +295,9 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 	}
 
 	// More is set only if Limit, and not Before, has left out newer messages.
-	newer := last < len(a.Records) || page.Next.Offset < end.Offset
+	newer := last < len(a.Records) || page.Next.Offset < end
 	keepsOldest := w.Limit > 0 && !w.Newest
 	reachedBefore := page.Next.Offset+1 == w.Before
 	page.More = newer && last > 0 && keepsOldest && !reachedBefore
-	return page, envelopes, nil
+	return page, envelopes
 }

@@ -211,3 +211,28 @@ func TestHistoryPageCostsOnlyItsMessages(t *testing.T) {
 		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(300<<10))
 	})
 }
+
+func TestFirstPageOfHistoryTakesOneRequestToTheLeader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startSlowGroup(t, 3)
+		for _, hub := range g.hubs {
+			history(t, &server{hub: hub}, "room", nil) // It subscribes the node.
+		}
+		for _, id := range []string{"a", "b", "c"} {
+			_, err := g.hubs[0].Publish(t.Context(), "room", []byte("1"), &wsfanout.PublishOptions{ID: id})
+			require.NoError(t, err)
+		}
+
+		for _, hub := range g.hubs {
+			for want, opts := range map[string]wsfanout.HistoryOptions{
+				"a b c": {Limit: 3}, "a b": {Limit: 2}, "b c": {Limit: 2, Newest: true},
+			} {
+				began := time.Now()
+				ids, page := history(t, &server{hub: hub}, "room", &opts)
+				require.Equal(t, want, ids)
+				require.Equal(t, want == "a b", page.More)
+				require.LessOrEqual(t, time.Since(began), 4*hop, "to the leader, to its replica, and back")
+			}
+		}
+	})
+}

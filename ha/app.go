@@ -101,7 +101,8 @@ type App struct {
 	closePools func() error // nil if the program has opened all pools
 
 	migrateTTL time.Duration
-	listens    bool // the links have a listener, which connects outside the pools
+	listens    bool   // the links have a listener, which connects outside the pools
+	isolation  string // the default level of the application's pool
 
 	probes, page deferredHandler
 
@@ -217,6 +218,7 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 	}
 
 	settings, err := dbsettings.Read(ctx, a.db, dialectOf(a.db))
+	a.isolation = settings.Isolation()
 	for _, warning := range settings.Warnings() {
 		a.log.Warn("ha: a setting of the database breaks some parts", "problem", warning)
 	}

@@ -37,18 +37,19 @@ func (a *App) connectPools(ctx context.Context, db any, o Options) error {
 	}
 
 	var background *nines.DB
+	var settings dbsettings.Settings
 	var err error
 	var wg sync.WaitGroup
 	reaching, cancel := context.WithCancel(ctx)
 	defer wg.Wait()
 	defer cancel()
-	wg.Go(func() { background, err = a.reachBackground(reaching, o) })
+	wg.Go(func() { background, settings, err = a.reachBackground(reaching, o) })
 	if err := a.connect(ctx, db, o.WaitForDatabase); err != nil {
 		return err
 	}
 
 	if wg.Wait(); err == nil {
-		err = a.connectBackground(ctx, background, o)
+		err = a.connectBackground(ctx, background, settings, o)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", a.backgroundName(), err)
@@ -56,18 +57,24 @@ func (a *App) connectPools(ctx context.Context, db any, o Options) error {
 	return nil
 }
 
-func (a *App) reachBackground(ctx context.Context, o Options) (*nines.DB, error) {
+func (a *App) reachBackground(ctx context.Context, o Options) (*nines.DB, dbsettings.Settings, error) {
 	if o.WaitForDatabase > 0 {
 		if err := a.awaitMaster(ctx, o.BackgroundDB, o.WaitForDatabase); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	return nines.WrapDB(ctx, o.BackgroundDB)
+
+	background, err := nines.WrapDB(ctx, o.BackgroundDB)
+	if err != nil {
+		return nil, nil, err
+	}
+	settings, err := dbsettings.Read(ctx, background, dialectOf(background))
+	return background, settings, err
 }
 
 // connectBackground moves the background work of a.db to Options.BackgroundDB, after checking that
 // this pool is suitable.
-func (a *App) connectBackground(ctx context.Context, background *nines.DB, o Options) error {
+func (a *App) connectBackground(ctx context.Context, background *nines.DB, settings dbsettings.Settings, o Options) error {
 	deadline := time.Now().Add(o.WaitForDatabase)
 	if background.DB == a.db.DB {
 		return errors.New("it is the application's pool: open a second one, or leave the option out")
@@ -82,7 +89,7 @@ func (a *App) connectBackground(ctx context.Context, background *nines.DB, o Opt
 	if err := requireRoom(ctx, background, o.NoLinks); err != nil {
 		return err
 	}
-	if err := a.checkBackgroundSettings(ctx, background); err != nil {
+	if err := a.checkBackgroundSettings(ctx, background, settings); err != nil {
 		return err
 	}
 
@@ -107,10 +114,13 @@ func requireSameDatabase(ctx context.Context, program, background *nines.DB) err
 			background.DriverName(), program.DriverName(), remedy)}
 	}
 
-	want, got, err := readBoth(program, background, func(db *nines.DB) (dbsettings.Location, error) {
-		return locate(ctx, db)
-	})
-	if err != nil {
+	var got dbsettings.Location
+	var backgroundErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { got, backgroundErr = locate(ctx, background) })
+	want, err := locate(ctx, program)
+	wg.Wait()
+	if err := cmp.Or(err, backgroundErr); err != nil {
 		return err
 	}
 
@@ -145,7 +155,7 @@ func requireRoom(ctx context.Context, background *nines.DB, noLinks bool) error 
 }
 
 // checkBackgroundSettings covers the settings that the parts read only on the application's pool.
-func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB) error {
+func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB, got dbsettings.Settings) error {
 	d := dialectOf(background)
 	if err := dbsettings.RequireSafe(ctx, background, d); err != nil {
 		return err
@@ -154,16 +164,9 @@ func (a *App) checkBackgroundSettings(ctx context.Context, background *nines.DB)
 		return err
 	}
 
-	want, got, err := readBoth(a.db, background, func(db *nines.DB) (dbsettings.Settings, error) {
-		return dbsettings.Read(ctx, db, d)
-	})
-	if err != nil {
-		return err
-	}
-
-	if got.Isolation() != want.Isolation() {
+	if got.Isolation() != a.isolation {
 		return fmt.Errorf("its default isolation level is %s, and that of the application's pool %s: "+
-			"give both the same", got.Isolation(), want.Isolation())
+			"give both the same", got.Isolation(), a.isolation)
 	}
 	for _, warning := range got.Warnings() {
 		a.log.Warn("ha: a setting of the background pool breaks some parts", "problem", warning)
@@ -214,14 +217,4 @@ func (p backgroundPool) Check(ctx context.Context) error {
 	return health.Failure(
 		errors.New("ha: the background pool and the application's pool reach different database servers"),
 		"stop the old master or end its sessions, and point both pools at the new one")
-}
-
-// readBoth calls read for the two pools at the same time.
-func readBoth[T any](program, background *nines.DB, read func(*nines.DB) (T, error)) (want, got T, err error) {
-	var wg sync.WaitGroup
-	var backgroundErr error
-	wg.Go(func() { got, backgroundErr = read(background) })
-	want, err = read(program)
-	wg.Wait()
-	return want, got, cmp.Or(err, backgroundErr)
 }

@@ -58,3 +58,31 @@ func benchmarkGet(b *testing.B, buf []byte) {
 		})
 	}
 }
+
+// BenchmarkPaging lists a whole folder in pages of 100 files.
+func BenchmarkPaging(b *testing.B) {
+	for _, files := range []int{500, 5000} {
+		dir := b.TempDir()
+		s := open(b, dir)
+		for i := range files {
+			require.NoError(b, os.WriteFile(filepath.Join(dir, fmt.Sprint("file-", i)), nil, 0o600))
+		}
+
+		b.Run(fmt.Sprint("files=", files), func(b *testing.B) {
+			for b.Loop() {
+				last := ""
+				for listed := 0; listed < files; {
+					for o, err := range s.ListAfter(b.Context(), "", "", last) {
+						if err != nil {
+							b.Fatal(err)
+						}
+						last = o.Key
+						if listed++; listed%100 == 0 {
+							break
+						}
+					}
+				}
+			}
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,7 +35,7 @@ const haNodes, haTopics, haSettle = 5, 16, 6 * time.Second
 const countSessions = `SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND backend_type='client backend'`
 
 // A databaseCost is what a cluster costs its database.
-type databaseCost struct{ idle, connections, perMessage, delivery float64 }
+type databaseCost struct{ idle, connections, perMessage, delivery, quietDelivery float64 }
 
 // haRows measures package ha with its defaults, a hub, an outbox, a schedule and an elector. The
 // nodes share this process, and each has its own pool.
@@ -45,7 +46,7 @@ func haRows(b *bench) ([]row, error) {
 	setups := []string{"pgx", "pgx.router", "postgres.listener", "postgres.listener.router", "postgres.listener.pgbouncer"}
 	switch b.group {
 	case "polled":
-		setups = []string{"postgres", "mysql", "sqlite"}
+		setups = []string{"postgres", "mysql", "mysql.tcp", "sqlite"}
 	case "background":
 		setups = []string{"pgx.background", "pgx.background.limited"}
 	}
@@ -67,7 +68,7 @@ func haRows(b *bench) ([]row, error) {
 		} else if b.group == "notified" {
 			idle, message, delivery = idle.atMost(1, 95, "95"), message.atMost(1, 6, "6"), delivery.atMost(1.5, pgxDelivery, "plain pgx")
 		}
-		b.report(idle, conns, message, delivery)
+		b.report(idle, conns, message, delivery, row{Name: name + ".delivery.quiet.p50", Unit: "ms", Ours: c.quietDelivery})
 	}
 	return nil, nil
 }
@@ -81,7 +82,7 @@ func got[T any](v T, err error) T {
 }
 
 // startApps runs nodes on a new database until t ends. setup is a kind of database, followed by any
-// of ".listener", ".router", ".pgbouncer", ".background" and ".limited".
+// of ".listener", ".router", ".pgbouncer", ".tcp", ".background" and ".limited".
 func startApps(t *labTB, setup string, nodes int, count *statementCount) (_ context.Context, apps []*ha.App) {
 	kind, _, _ := strings.Cut(setup, ".")
 	name, dsn := t.database(kind)
@@ -93,6 +94,9 @@ func startApps(t *labTB, setup string, nodes int, count *statementCount) (_ cont
 	opts := &ha.Options{Logger: slog.New(slog.DiscardHandler)}
 	if strings.Contains(setup, ".listener") {
 		opts.Listener = got(pqlisten.New(direct))
+	}
+	if strings.Contains(setup, ".tcp") {
+		opts.ClusterAddr = "127.0.0.1:0"
 	}
 
 	openPool := func(limit int) *sql.DB {
@@ -152,13 +156,28 @@ func haCost(setup string, nodes int) (c databaseCost) {
 			c.connections += float64(app.DB().Stats().OpenConnections)
 		}
 	}
-	c.perMessage, c.delivery = count.messages(c.idle, func(i int) {
+	deliver := func(i int) {
 		topic := (i+1)%nodes*haTopics + i/nodes%haTopics
 		hub := got(apps[i%nodes].Hub(nil))
 		running.Go(func() { _, _ = hub.Publish(ctx, fmt.Sprint("user", topic), make([]byte, 200), nil) })
 		got(subs[topic].Next(ctx))
-	})
+	}
+	c.perMessage, c.delivery = count.messages(c.idle, deliver)
+	c.quietDelivery = afterQuietSeconds(deliver)
 	return c
+}
+
+// afterQuietSeconds returns the median milliseconds of a delivery that follows a second without
+// one. Links that poll have slowed down by then.
+func afterQuietSeconds(deliver func(i int)) float64 {
+	times := make([]float64, 25)
+	for i := range times {
+		time.Sleep(time.Second + rand.N(250*time.Millisecond)) // It must not keep step with a poll.
+		began := time.Now()
+		deliver(i)
+		times[i] = time.Since(began).Seconds() * 1000
+	}
+	return median(times)
 }
 
 func riverCost() (c databaseCost) {

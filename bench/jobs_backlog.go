@@ -51,7 +51,7 @@ func distantRows(b *bench) ([]row, error) {
 	defer t.end()
 	server := newDurableServer(t, "pgx")
 
-	const roundTrip = 20 * time.Millisecond
+	roundTrip := b.calls.RoundTrip
 	for _, worker := range shipmentWorkers {
 		backlog := 5000 // It takes several claims even with manyWorkers.
 		if worker == "complete" {

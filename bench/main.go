@@ -2,13 +2,15 @@
 // ratios depend less on the machine than the figures do.
 //
 //	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files,sqlstore,kv] [-groups user,room]
+//	go run . -only calls [-rtt 7ms] [-small 300] [-large 3000000] [-few 3] [-many 700] [-calls files]
 //	go run . -party ours [-nodes 3] [-loads paced,full] [-length 1s]
 //
 // It prints one JSON object for each row and then a table. "ours" is what a user of the package
 // gets, "limit" a program without our packages that does the bare work, "peers" the alternatives at
 // the settings that their documentation calls best. Figures are medians of five rounds; with -quick
 // of three, and of one for slower peers. A group that fails is named at the end and costs the
-// others nothing. The second form measures one party of fanout once, for tuning; see README.md.
+// others nothing. The second form compares each call with its bare statements. The third
+// measures one party of fanout once, for tuning; see README.md.
 //
 // It runs on Linux, in its own directory, and needs the go command, the servers of make
 // test-engines and redis-server. It is a module of its own, so that nobody who uses nines downloads
@@ -43,11 +45,13 @@ type bench struct {
 	report func(rows ...row) // prints rows at once, which the product then does not return
 	rounds int
 	length time.Duration // of one measurement
+	calls  callOptions
 }
 
 // row is one line of the result.
 type row struct {
 	Name  string             `json:"row"`
+	Title string             `json:"title,omitempty"` // in the tables of callTables
 	Unit  string             `json:"unit"`
 	Ours  float64            `json:"ours"`
 	Limit float64            `json:"limit,omitempty"`
@@ -110,6 +114,14 @@ func main() {
 	loads := flag.String("loads", "full", "with -party, comma-separated loads: "+strings.Join(slices.Sorted(maps.Keys(clusterLoads)), ", "))
 	length := flag.Duration("length", time.Second, "with -party, the duration of each load")
 	step := flag.Bool("step", false, "with -party, keep the processes and repeat the loads for each line of standard input")
+	calls := defaultCallOptions
+	flag.DurationVar(&calls.RoundTrip, "rtt", calls.RoundTrip, "the imitated round trip of calls, and of the group distant of jobs")
+	flag.IntVar(&calls.Small, "small", calls.Small, "for calls, the bytes of a small input")
+	flag.IntVar(&calls.Large, "large", calls.Large, "for calls, the bytes of a large file; a value, message or job has 1/200 of them")
+	flag.IntVar(&calls.Few, "few", calls.Few, "for calls, the items of a small input")
+	flag.IntVar(&calls.Many, "many", calls.Many, "for calls, the items of a large list; other calls take a tenth, and a backlog ten times as many")
+	flag.StringVar(&calls.Match, "calls", "", "a regular expression that selects calls by name, such as files.move")
+	flag.BoolVar(&calls.Trace, "trace", false, "for calls, print the statements of each median sample to standard error")
 	flag.Parse()
 	var err error
 	if *party != "" {
@@ -119,7 +131,7 @@ func main() {
 		}
 		err = tune(os.Stdout, steps, *party, *nodes, strings.Split(*loads, ","), *length)
 	} else {
-		err = run(*quick, *only, *groups)
+		err = run(*quick, *only, *groups, calls)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -127,7 +139,10 @@ func main() {
 	}
 }
 
-func run(quick bool, only, groups string) error {
+func run(quick bool, only, groups string, calls callOptions) error {
+	if err := calls.check(); err != nil {
+		return err
+	}
 	jobs, err := selectJobs(quick, only, groups)
 	if err != nil {
 		return err
@@ -141,6 +156,7 @@ func run(quick bool, only, groups string) error {
 	out := json.NewEncoder(os.Stdout)
 	out.SetEscapeHTML(false)
 	for _, job := range jobs {
+		job.Calls = calls
 		name, began, before := strings.TrimSpace(job.Name+" "+job.Group), time.Now(), len(all)
 		err := runProduct(job, limit, func(r row) {
 			all = append(all, r)
@@ -153,6 +169,7 @@ func run(quick bool, only, groups string) error {
 	}
 	fmt.Println()
 	table(all)
+	callTables(os.Stdout, all)
 	return errors.Join(errs...)
 }
 
@@ -189,6 +206,7 @@ type productJob struct {
 	Name  string
 	Quick bool
 	Group string
+	Calls callOptions
 }
 
 // productResult is one of the responses to a productJob. The last has Done.
@@ -227,7 +245,7 @@ func runProduct(job productJob, limit time.Duration, report func(row)) error {
 
 func init() {
 	addRole("product", func(job productJob, emit func(any)) error {
-		b := &bench{quick: job.Quick, group: job.Group, rounds: 5, length: 3 * time.Second}
+		b := &bench{quick: job.Quick, group: job.Group, rounds: 5, length: 3 * time.Second, calls: job.Calls}
 		b.report = func(rows ...row) { emit(productResult{Rows: rows}) }
 		if b.quick {
 			b.rounds, b.length = 3, 750*time.Millisecond

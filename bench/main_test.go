@@ -31,14 +31,14 @@ func TestMain(m *testing.M) {
 
 func TestUnknownNamesAreErrors(t *testing.T) {
 	for _, only := range []string{"nothing", "link,nothing"} {
-		if err := run(true, only, ""); err == nil || !strings.Contains(err.Error(), "unknown") {
+		if err := run(true, only, "", defaultCallOptions); err == nil || !strings.Contains(err.Error(), "unknown") {
 			t.Errorf("-only %s: %v", only, err)
 		}
 	}
 }
 
 func TestFailureLosesNoOtherRows(t *testing.T) {
-	if err := run(true, "panics,half", ""); err == nil || !strings.Contains(err.Error(), "panics: ") || !strings.Contains(err.Error(), "half: no second") {
+	if err := run(true, "panics,half", "", defaultCallOptions); err == nil || !strings.Contains(err.Error(), "panics: ") || !strings.Contains(err.Error(), "half: no second") {
 		t.Error(err)
 	}
 	for _, name := range []string{"half", "panics"} {

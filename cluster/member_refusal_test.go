@@ -35,6 +35,23 @@ func TestNodeRefusesToJoinAnOldCluster(t *testing.T) {
 	})
 }
 
+// If the new node expelled the old ones instead, a deploy would take them out of service.
+func TestNodeRefusesAnOldClusterThatItReachesLate(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		old := runRelease(t, net, "old", 106)
+		require.NoError(t, old.WaitReady(timing.Context(t)))
+
+		net.Partition([]string{"old"})
+		joining := runRelease(t, net, "new", serving.Release)
+		time.Sleep(5 * time.Second)
+		net.Heal()
+
+		timing.Eventually(t, joining.hasEnded, "Run ends")
+		require.ErrorContains(t, joining.err, old.ID())
+		require.NoError(t, old.WaitReady(timing.Context(t)))
+	})
+}
+
 func TestOldNewcomerIsExpelled(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {
 		a := runRelease(t, net, "a", serving.Release)

@@ -82,7 +82,7 @@ type NodeInfo struct {
 	Node, Host string
 	// Scheduling reports whether the node is scheduling, and Working whether it runs jobs.
 	Scheduling, Working bool
-	// Kinds and Queues list the jobs that the node runs. They are empty if it does not report them.
+	// Kinds and Queues list the jobs that the node runs.
 	Kinds, Queues []string
 	// Seen is its last heartbeat, by the database's clock.
 	Seen time.Time

@@ -90,20 +90,28 @@ func TestMigrationBuildsMissingIndexes(t *testing.T) {
 	require.Equal(t, all, b.number(indexes))
 }
 
-func TestUpgradeDoesNotWaitForAnOpenEnqueue(t *testing.T) {
+func TestUpgradeDoesNotWaitForOpenTransactions(t *testing.T) {
 	t.Parallel()
-	for name, database := range lab.Dialects() {
+	for name, database := range lab.Databases() {
 		if name == "sqlite" { // It has one writer at a time.
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			b := &testbed{t: t}
 			b.driver, b.dsn = database(t)
+			r := b.runner(nil)
+			addNote(t, r, succeed, nil)
+			first := b.put(r, "", &jobs.EnqueueOptions{Queue: "unserved", OrderKey: "taken"})
+			dependent := b.put(r, "", &jobs.EnqueueOptions{After: jobs.After(first)})
+			ordered := b.put(r, "", &jobs.EnqueueOptions{OrderKey: "taken"})
+			require.Empty(t, b.stepOnce(r))
+
+			// Other nodes enqueue jobs, and lock waiting ones to release them.
 			tx := b.db().MustBegin()
 			defer tx.Rollback()
-			r := b.runner(nil)
 			_, err := r.EnqueueTx(t.Context(), tx, note{}, nil)
 			require.NoError(t, err)
+			tx.MustExec(tx.Rebind(`UPDATE nines_jobs SET priority=1 WHERE id IN (?,?)`), dependent, ordered)
 
 			b.forgetRepairs()
 			b.migrate()

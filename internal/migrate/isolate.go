@@ -15,7 +15,8 @@ import (
 //
 // On a server, each file has a connection of its own. Unlike a reset, that also covers state made
 // by stored programs, and restores whatever the data source or a connector sets up. An SQLite
-// connection may be the database itself, so it is restored instead. Built-in files leave no state.
+// connection may be the database itself, so it is restored instead. Built-in files need
+// neither, because they leave only variables that begin with nines_.
 func (m *migrator) isolated(ctx context.Context, f *file, first bool, run func() error) (err error) {
 	if m.builtin {
 		return run()

@@ -17,8 +17,9 @@ import (
 )
 
 // Google Cloud Storage unpacks an object that is stored with Content-Encoding: gzip unless the
-// request accepts gzip, and then sends no length. Requests accept gzip only after such a response,
-// because a proxy would take it as permission to compress any object.
+// request accepts gzip, and then sends no length. Cloudflare R2 does so with gzip and br. Requests
+// accept an encoding only after such a response, because a proxy would take it as permission to
+// compress any object.
 
 // getAttempts limits the requests for an object whose responses cannot be used as they are.
 const getAttempts = 4
@@ -39,20 +40,22 @@ func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error)
 }
 
 // headStored corrects the response to a HEAD request that lacks the stored length. It repeats the
-// request accepting gzip, and if that has no length either, takes the size from a listing.
+// request accepting each encoding in turn, and if none has a length, takes the size from a listing.
 func (d *driver) headStored(ctx context.Context, key string, plain minio.ObjectInfo) (minio.ObjectInfo, error) {
-	var opts minio.StatObjectOptions
-	opts.Set("Accept-Encoding", "gzip")
-	i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), opts)
-	i.Key = d.key(key)
-	if err != nil || i.Size >= 0 {
-		return i, d.translateError(ctx, err)
+	for _, encoding := range []string{"gzip", "br"} {
+		var opts minio.StatObjectOptions
+		opts.Set("Accept-Encoding", encoding)
+		i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), opts)
+		i.Key = d.key(key)
+		if err != nil || i.Size >= 0 {
+			return i, d.translateError(ctx, err)
+		}
 	}
 
 	name := d.storedName(key)
 	for listed := range d.pages(ctx, name, "", false, shortPageSize) {
 		if listed.Err != nil {
-			return i, listed.Err
+			return plain, listed.Err
 		}
 		if listed.Key == name && strings.Trim(listed.ETag, `"`) == plain.ETag {
 			plain.Size = listed.Size
@@ -60,7 +63,7 @@ func (d *driver) headStored(ctx context.Context, key string, plain minio.ObjectI
 		}
 		break // A key sorts before all that begin with it.
 	}
-	return i, errAltered
+	return plain, errAltered
 }
 
 // Get sends its request at once, so that a missing object is an error here and not at the first

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"io"
 	"net/http"
+	"path"
 	"strconv"
 	"strings"
 	"testing"
@@ -30,7 +31,11 @@ func TestReadsReturnTheStoredBytes(t *testing.T) {
 	ctx, cfg, w := t.Context(), config(t, lab.SharedS3(t)), &wire{}
 	cfg.Transport = w
 	s, text := open(t, cfg), strings.Repeat("a,b,c\n", 1000)
-	stored := map[string]string{"": text, "gzip": gzipped(t, strings.NewReader(text)).String()}
+	stored := map[string]string{
+		"":     text,
+		"gzip": gzipped(t, strings.NewReader(text)).String(),
+		"br":   "these bytes stand for Brotli",
+	}
 	for encoding, content := range stored {
 		_, err := s.WriteFile(ctx, "k"+encoding, []byte(content), &filestore.PutOptions{ContentEncoding: encoding})
 		require.NoError(t, err)
@@ -61,6 +66,10 @@ func TestReadsReturnTheStoredBytes(t *testing.T) {
 		}
 	}
 	hasRange := func(r *http.Request) bool { return r.Header.Get("Range") != "" }
+	refusesStored := func(r *http.Request) bool {
+		encoding := strings.TrimPrefix(path.Base(r.URL.Path), "k")
+		return encoding != "" && r.Header.Get("Accept-Encoding") != encoding
+	}
 	for name, c := range map[string]struct {
 		ignoresRange func(*http.Request) bool
 		edit         func(*http.Request, *http.Response)
@@ -84,6 +93,16 @@ func TestReadsReturnTheStoredBytes(t *testing.T) {
 				res.Header.Set("X-Goog-Stored-Content-Encoding", "gzip")
 			}
 		}},
+		"Cloudflare R2": {
+			func(r *http.Request) bool { return hasRange(r) && refusesStored(r) },
+			func(r *http.Request, res *http.Response) {
+				if refusesStored(r) {
+					res.Body = io.NopCloser(strings.NewReader(text))
+					res.Header.Del("Content-Encoding")
+					res.Header.Del("Content-Length")
+				}
+			},
+		},
 		"Google Cloud Storage": {
 			func(r *http.Request) bool {
 				return hasRange(r) && !acceptsGzip(r) && strings.HasSuffix(r.URL.Path, "gzip")

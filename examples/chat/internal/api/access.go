@@ -72,9 +72,12 @@ func tokenOf(r *http.Request) string {
 }
 
 // session returns the session of a request, or errOtherUser if the request names another user.
+// The link of a file may do that, because users pass such links on.
 func (a *Access) session(r *http.Request) (store.Session, error) {
 	session, err := a.sessionOf(r.Context(), tokenOf(r))
-	if user := r.URL.Query().Get(userParam); err == nil && user != "" && user != session.Name {
+	user := r.URL.Query().Get(userParam)
+	isFileLink := r.PathValue("key") != ""
+	if err == nil && user != "" && user != session.Name && !isFileLink {
 		return store.Session{}, errOtherUser
 	}
 	return session, err

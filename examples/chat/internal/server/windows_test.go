@@ -30,3 +30,16 @@ func TestAPageNeverActsAsAnotherUser(t *testing.T) {
 		require.Equal(t, "frank", me.Username)
 	}
 }
+
+// The link of a file names the user whose page it was copied from.
+func TestAFileLinkWorksForEveryoneInItsRoom(t *testing.T) {
+	t.Parallel()
+	s := start(t, config(t.TempDir()), server.Options{})
+	erin, frank := signUp(t, s.url, "erin"), signUp(t, s.url, "frank")
+	_, key := erin.put("plan.txt", "text/plain", "the plan")
+	link := "/api/v4/files/" + key + "?as=erin"
+	frank.must(http.StatusNotFound, "GET", link, nil, nil)
+
+	erin.must(http.StatusCreated, "POST", "/api/v4/posts", map[string]string{"room": "lobby", "id": "m1", "file": key}, nil)
+	frank.must(http.StatusOK, "GET", link, nil, nil)
+}

@@ -8,12 +8,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/web"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/upgrade/release"
 )
 
 // TestPage runs the page's parts in Node.js.
@@ -54,5 +57,35 @@ func TestHandler(t *testing.T) {
 		w := httptest.NewRecorder()
 		web.Handler().ServeHTTP(w, httptest.NewRequest(c.method, "http://x"+c.path, http.NoBody))
 		require.Equal(t, c.code, w.Code, c.path)
+	}
+}
+
+// During an upgrade, a proxy gives one page the scripts of both releases. The page stays blank if
+// one of them uses a name that the other's script lacks.
+func TestScriptsUseOnlyReleasedExports(t *testing.T) {
+	previous := filepath.Join(release.Previous(t).Dir, "examples/chat/internal/web/static")
+	scripts, err := filepath.Glob("static/*.js")
+	require.NoError(t, err)
+	require.NotEmpty(t, scripts)
+
+	imports := regexp.MustCompile(`(?m)^import (?:\{ (.*) \}|\* as (\w+)) from "\./(.*)";$`)
+	for _, script := range scripts {
+		text, err := os.ReadFile(script)
+		require.NoError(t, err)
+		for _, m := range imports.FindAllStringSubmatch(string(text), -1) {
+			names := strings.Fields(strings.ReplaceAll(m[1], ",", ""))
+			if m[2] != "" {
+				for _, use := range regexp.MustCompile(`[^\w./]`+m[2]+`\.(\w+)`).FindAllStringSubmatch(string(text), -1) {
+					names = append(names, use[1])
+				}
+			}
+
+			released, err := os.ReadFile(filepath.Join(previous, m[3]))
+			require.NoError(t, err)
+			for _, name := range names {
+				export := regexp.MustCompile(`(?m)^export (?:async )?\w+ ` + name + `\b`)
+				assert.True(t, export.Match(released), "%s uses %s of %s", script, name, m[3])
+			}
+		}
 	}
 }

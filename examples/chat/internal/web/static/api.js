@@ -1,7 +1,5 @@
 // Calls of the server. A call that may be repeated is, until the server has answered it.
 
-import { sizeText } from "./text.js";
-
 export class Failure extends Error {
   constructor(status, message) {
     super(message);
@@ -16,7 +14,7 @@ export const session = { user: "", ended() {} };
  * Adds the page's user to a path, so that the server never takes a request for that of another window's user.
  * @param {string} path
  */
-export const asUser = (path) => (session.user ? `${path}${path.includes("?") ? "&" : "?"}as=${encodeURIComponent(session.user)}` : path);
+const asUser = (path) => (session.user ? `${path}${path.includes("?") ? "&" : "?"}as=${encodeURIComponent(session.user)}` : path);
 
 const wait = (ms) => new Promise((done) => setTimeout(done, ms));
 
@@ -65,6 +63,18 @@ async function repeat(attempt, onretry) {
 }
 
 /**
+ * Formats a size in the largest unit that it reaches, rounded down as the server does.
+ * @param {number} bytes
+ * @returns {string}
+ */
+function sizeText(bytes) {
+  for (const [unit, size] of Object.entries({ GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10 })) {
+    if (bytes >= size) return `${Math.floor(bytes / size * 10) / 10} ${unit}`;
+  }
+  return `${bytes} bytes`;
+}
+
+/**
  * Throws if no retry can send a file. A browser reports both causes as it does a lost connection: it cannot read the file, or the server has refused its
  * size and hung up before the end of the body.
  * @param {File} file
@@ -80,9 +90,9 @@ async function checkSendable(file) {
 /**
  * Sends a file until a server has stored it, and returns what that calls it. Servers remove the copies that no message refers to.
  * @param {File} file
- * @param {() => void} onretry
+ * @param {() => void} [onretry]
  */
-export function upload(file, onretry) {
+export function upload(file, onretry = () => {}) {
   const path = `/api/v4/files?name=${encodeURIComponent(file.name)}`;
   return repeat(async () => {
     await checkSendable(file);

@@ -1,7 +1,7 @@
 // The page: keeps one WebSocket for all rooms, and shows what comes.
 
 import { connect } from "/ws.js";
-import { asUser, call, newID, persist, session } from "./api.js";
+import { call, newID, persist, session } from "./api.js";
 import * as awake from "./awake.js";
 import * as dialogs from "./dialogs.js";
 import * as door from "./door.js";
@@ -49,7 +49,7 @@ async function enter(user) {
   $("load-box").hidden = !demo;
   $("door").hidden = true;
   $("app").hidden = false;
-  live = connect(asUser("/api/v4/websocket"), { // the only path that some proxies upgrade
+  live = connect(`/api/v4/websocket?as=${encodeURIComponent(me)}`, { // the only path that some proxies upgrade
     topics: ["rooms", `user:${me}`], maxRetry: 30000,
     onmessage: take, ongap: gap, onstate: state, onhello: hello, onsubscribed: subscribed,
   });
@@ -386,9 +386,7 @@ function paint() {
   $("room-name").textContent = found ? `Found for “${found.q}”` : current.direct ? current.name : `# ${current.name}`;
   $("found-close").hidden = !found;
   $("write").hidden = $("typing").hidden = !!found;
-  const problem = writing.problem();
-  $("typing").classList.toggle("bad", problem !== "");
-  $("typing").textContent = problem || writing.busy() || extensions.hint($("text").value) || typingText();
+  $("typing").textContent = writing.busy() || extensions.hint($("text").value) || typingText();
 
   const height = log.scrollHeight, top = log.scrollTop;
   const first = log.querySelector(".msg")?.dataset.key;

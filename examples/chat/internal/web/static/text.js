@@ -1,4 +1,4 @@
-// Finds links in messages and file names in headers, and formats sizes.
+// Finds links in messages and file names in headers.
 
 /** @type {Record<string, string>} */
 const openers = { ")": "(", "]": "[", "}": "{" };
@@ -48,16 +48,4 @@ export function splitLinks(text) {
 export function fileName(header) {
   const [, encoded, quoted, bare] = /^\w+; filename(?:\*=utf-8''(.*)|="(.*)"|=(.*))$/.exec(header) ?? [];
   return encoded ? decodeURIComponent(encoded) : (quoted?.replace(/\\(.)/g, "$1") ?? bare ?? "");
-}
-
-/**
- * Formats a size in the largest unit that it reaches, rounded down as the server does.
- * @param {number} bytes
- * @returns {string}
- */
-export function sizeText(bytes) {
-  for (const [unit, size] of Object.entries({ GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10 })) {
-    if (bytes >= size) return `${Math.floor(bytes / size * 10) / 10} ${unit}`;
-  }
-  return `${bytes} bytes`;
 }

@@ -1,6 +1,6 @@
 // Makes elements of messages, rooms and people.
 
-import { asUser } from "./api.js";
+import { session } from "./api.js";
 import { draw } from "./extensions.js";
 import { fileName, splitLinks } from "./text.js";
 
@@ -59,7 +59,8 @@ async function realName(url, ascii) {
 }
 
 function attachment(key) {
-  const url = asUser(`/api/v4/files/${escaped(key)}`);
+  const path = `${escaped(key)}?as=${encodeURIComponent(session.user)}`; // The demo has a cookie for each user.
+  const url = `/api/v4/files/${path}`;
   const name = key.slice(key.lastIndexOf("/") + 1);
   const named = realName(url, name);
   const chip = () => {
@@ -70,7 +71,7 @@ function attachment(key) {
   const size = /\.(\d+)x(\d+)\/[^/]*$/.exec(key); // of pictures that have a preview
   if (!size) return chip();
   const scale = Math.min(1, 420 / size[1], 320 / size[2]);
-  const src = asUser(`/api/v4/previews/${escaped(key)}`);
+  const src = `/api/v4/previews/${path}`;
   const img = el("img", { src, alt: name, loading: "lazy", width: Math.max(1, Math.round(size[1] * scale)), height: Math.max(1, Math.round(size[2] * scale)) });
   const link = el("a", { class: "picture", href: url, target: "_blank", rel: "noopener" }, img);
   named.then((real) => (img.alt = real));

@@ -13,6 +13,7 @@ const MAX_TEXT = 4000; // characters; the server refuses more
 const fit = () => {
   text.style.height = "auto";
   text.style.height = `${text.scrollHeight + 2}px`;
+  $("typing").classList.toggle("bad", problem() !== "");
 };
 
 /** send(room, text, file), typing(room), and failed(room, text) are called for the room in which it was written. */
@@ -29,11 +30,11 @@ export function turn(to) {
   fit();
 }
 
-/** What is on its way, for people. */
-export const busy = () => (sending.size ? `Sending ${[...sending.values()].join(", ")}…` : "");
+/** What cannot be sent or is on its way, for people. */
+export const busy = () => problem() || (sending.size ? `Sending ${[...sending.values()].join(", ")}…` : "");
 
 /** Says why the text cannot be sent, or returns "". */
-export function problem() {
+function problem() {
   const length = [...text.value.trim()].length;
   if (length <= MAX_TEXT) return "";
   return `A message has at most ${MAX_TEXT.toLocaleString("en")} characters, and this one has ${length.toLocaleString("en")}. Shorten it, or send it in parts.`;

@@ -4,7 +4,7 @@ import { session, upload } from "./api.js";
 import { Ledger } from "./ledger.js";
 import { Outbox } from "./outbox.js";
 import { Room } from "./room.js";
-import { fileName, sizeText, splitLinks } from "./text.js";
+import { fileName, splitLinks } from "./text.js";
 
 for (const parts of [
   ["see ", "https://x.test/Go_(game)", "."],
@@ -149,5 +149,8 @@ const m = (n, over = {}) => ({ id: `m${n}`, room: "r", client: "c", n, seq: n, a
   const folder = { name: "a", slice: () => ({ arrayBuffer: () => Promise.reject(new Error("not a file")) }) };
   await assert.rejects(upload(folder, fail), /cannot be read/);
   assert.equal(posts, 1);
-  assert.deepEqual([1023, 104857600].map(sizeText), ["1023 bytes", "100 MiB"]);
+  for (const [max, text] of [[1023, "1023 bytes"], [104857600, "100 MiB"]]) {
+    globalThis.fetch = async () => Response.json({ max_file_size: max });
+    await assert.rejects(upload({ size: max + 1, slice: () => new Blob() }, fail), { message: `the file is larger than ${text}` });
+  }
 }

@@ -363,6 +363,12 @@ func TestLogsAreBoundedAndImplementSlog(t *testing.T) {
 	})
 }
 
+func TestShortSecretsLeaveOrdinaryTextAlone(t *testing.T) {
+	logs := console.NewLogs(nil, &console.LogsOptions{Secrets: func() []string { return []string{"1", "127", "4711"} }})
+	slog.New(logs).Info("1 call from 127.0.0.1 with 4711")
+	require.Contains(t, fmt.Sprint(logs.Records(0, slog.LevelDebug, 0)), "1 call from 127.0.0.1 with (secret)")
+}
+
 // Text that has the form of a secret is redacted even if it is not listed. Other text is kept.
 func TestSecretsAreRecognizedByForm(t *testing.T) {
 	logs := console.NewLogs(nil, nil)

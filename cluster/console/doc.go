@@ -60,8 +60,9 @@
 //
 // # Not guaranteed
 //
-// A secret with no recognisable form is shown unless Config.Secrets lists it. An action whose
-// response timed out may have run. The log identifies addresses, not people.
+// A secret with no recognisable form is shown unless Config.Secrets lists it. A listed value of
+// fewer than four bytes is ignored, because it would match ordinary text. An action whose response
+// timed out may have run. The log identifies addresses, not people.
 //
 // # Failures
 //

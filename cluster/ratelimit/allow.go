@@ -12,23 +12,32 @@ import (
 
 // A Limit allows Max calls per Interval for one key. Limits with the same Key and Interval share
 // their count, so begin the key with its purpose, as in "sign-in "+name. Those with a Max above 100
-// are counted separately from the others.
+// are counted separately from the others, and so are those with a Burst.
 type Limit struct {
 	Key      string        // compared byte for byte
 	Max      int           // at least 1
 	Interval time.Duration // at least 10 ms
-	// Cost is the number of calls that this one counts as, up to Max. The default is 1. A call is
-	// refused unless its whole cost fits.
+	// Cost is the number of calls that this one counts as, up to Max, or up to Burst if that is set.
+	// The default is 1. A call is refused unless its whole cost fits.
 	Cost int
+	// Burst makes the limit a token bucket, as in golang.org/x/time/rate. The bucket holds Burst
+	// tokens, is full at first, and gains Max tokens per Interval at an even pace.
+	Burst int
 }
+
+const maxInterval = 10 * 365 * 24 * time.Hour
 
 func (l Limit) validate() error {
 	switch {
 	case l.Max < 1:
 		return fmt.Errorf("ratelimit: Limit.Max is %d: use at least 1", l.Max)
-	case l.Interval < 10*time.Millisecond || l.Interval > 10*365*24*time.Hour:
+	case l.Interval < 10*time.Millisecond || l.Interval > maxInterval:
 		return fmt.Errorf("ratelimit: Limit.Interval is %v: use 10ms to ten years, such as time.Minute", l.Interval)
-	case l.Cost < 0 || l.Cost > l.Max:
+	case l.Burst < 0 || time.Duration(l.Burst) > maxInterval/(rule{max: int64(l.Max), interval: l.Interval}).period():
+		return fmt.Errorf("ratelimit: Limit.Burst is %d: use 0 for none, or as many calls as the limit regains within ten years", l.Burst)
+	case l.Burst > 0 && (l.Cost < 0 || l.Cost > l.Burst):
+		return fmt.Errorf("ratelimit: Limit.Cost is %d: use 1 to Limit.Burst (%d)", l.Cost, l.Burst)
+	case l.Burst == 0 && (l.Cost < 0 || l.Cost > l.Max):
 		return fmt.Errorf("ratelimit: Limit.Cost is %d: use 1 to Limit.Max (%d)", l.Cost, l.Max)
 	}
 	return nil
@@ -39,13 +48,18 @@ type rule struct {
 	name     [16]byte
 	max      int64
 	interval time.Duration
+	burst    int64
 }
 
 // rule defines a stored format: nodes share a count only if they compute the same name.
 func (l Limit) rule() rule {
-	input := binary.BigEndian.AppendUint64(make([]byte, 0, 128), uint64(l.Interval))
+	input := make([]byte, 0, 128)
+	if l.Burst > 0 {
+		input = append(input, "bucket"...) // No valid Interval begins with these bytes.
+	}
+	input = binary.BigEndian.AppendUint64(input, uint64(l.Interval))
 	sum := sha256.Sum256(append(input, l.Key...))
-	r := rule{[16]byte(sum[:16]), int64(l.Max), l.Interval}
+	r := rule{[16]byte(sum[:16]), int64(l.Max), l.Interval, int64(l.Burst)}
 	if r.slides() {
 		r.name = [16]byte(sum[16:])
 	}
@@ -63,7 +77,7 @@ type call struct {
 func (l Limit) call(pending bool) call { return call{l.rule(), int64(cmp.Or(l.Cost, 1)), pending} }
 
 // slides reports whether the rule's row lists its calls, instead of counting them in windows.
-func (r rule) slides() bool { return r.max <= maxSliding }
+func (r rule) slides() bool { return r.max <= maxSliding && !r.isBucket() }
 
 // Result is the decision on one call.
 type Result struct {
@@ -101,7 +115,7 @@ func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {
 // The call is counted before try runs and uncounted afterwards, so concurrent attempts cannot
 // exceed a limit. Attempt takes no batches, and costs two statements per limit. A node that is
 // refused while attempts are in flight on other nodes asks again after 50 ms, and then at doubling
-// intervals until they have ended.
+// intervals until they have ended. With a Burst, it asks again after a second.
 func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...Limit) (Result, error) {
 	if len(limits) == 0 || try == nil {
 		return Result{}, errors.New("ratelimit: Attempt needs a function and at least one Limit")
@@ -169,7 +183,7 @@ func (l *Limiter) count(wait time.Duration, alone bool) Result {
 }
 
 // take returns a token, or how long the rule refuses calls. A pending token must be settled. For
-// each rule, only one call at a time queries the database, and the others wait for its response.
+// each rule but a bucket, only one call at a time queries the database, and the others wait for it.
 func (l *Limiter) take(ctx context.Context, c call) (token, time.Duration, error) {
 	for {
 		resets := l.resets.seen.Load()
@@ -197,7 +211,7 @@ func (l *Limiter) fetch(ctx context.Context, e *entry, c call, batch int64, rese
 	go func() {
 		g, err := l.db.take(ctx, c, batch)
 		if errors.Is(err, errAbandoned) {
-			l.memory.abandon(e)
+			l.memory.abandon(e, c)
 			return
 		}
 
@@ -205,10 +219,9 @@ func (l *Limiter) fetch(ctx context.Context, e *entry, c call, batch int64, rese
 		select {
 		case decided <- d:
 		case <-ctx.Done():
-			// The caller has left, so its token is unused. A pending token, or one of a sliding
-			// rule, is returned to the database. Any other stays counted there, and goes to this
-			// node's next call.
-			if d.wait == 0 && (c.pending || c.slides()) {
+			// The caller has left, so its token is unused. That of a window stays counted in the
+			// database unless it is pending, and goes to this node's next call. Any other is returned.
+			if d.wait == 0 && (c.pending || c.slides() || c.isBucket()) {
 				l.settle(d.token, false)
 			} else if d.wait == 0 {
 				l.memory.giveBack(d.token)

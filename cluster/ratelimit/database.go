@@ -93,14 +93,17 @@ func (d *database) take(ctx context.Context, c call, batch int64) (grant, error)
 
 // settle ends a pending token. If it cannot, the token stays counted until its window ends.
 func (d *database) settle(t token, left time.Duration, keep bool) {
-	if left <= 0 || d.outage.Load() != nil {
+	if left <= 0 || d.outage.Load() != nil || (keep && t.isBucket()) {
 		return
 	}
 
 	end := time.Now().Add(left)
 	_, _ = d.run(context.Background(), func(ctx context.Context, q expiring.Querier) (grant, error) {
-		if t.slides() {
+		switch {
+		case t.slides():
 			return grant{}, d.sql.settleCall(ctx, q, t, keep)
+		case t.isBucket():
+			return grant{}, d.sql.refundCall(ctx, q, t.call, time.Until(end))
 		}
 		return grant{}, d.sql.settleToken(ctx, q, t.call, time.Until(end), keep)
 	})

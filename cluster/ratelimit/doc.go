@@ -25,6 +25,9 @@
 //     while its own node holds less than its Cost.
 //   - A node that was refused a key refuses it from memory until the limit allows a call, or
 //     until it learns of a Reset.
+//   - With a Limit.Burst, those rules give way to these. All nodes share one token bucket, and each
+//     call costs one statement at most. A node refuses calls from memory for up to a second, and
+//     can do so for a round trip longer than the bucket is empty.
 //   - Attempt runs its function only after the database has counted the call.
 //
 // # Not guaranteed
@@ -37,8 +40,9 @@
 // If a statement fails or exceeds Config.Timeout, the node enforces each limit alone until the
 // database responds again, so N nodes allow up to N times Max. Allow returns no error and does not
 // wait meanwhile, whereas Attempt returns an error in place of allowing a call. The node keeps its
-// own counts and the refusals that it knows of, both when the outage begins and when it ends. The
-// tokens of a node that crashes are lost for that window.
+// own counts and the refusals that it knows of, both when the outage begins and when it ends,
+// except that the database's bucket then replaces the node's. The tokens of a node that crashes are
+// lost for that window.
 //
 // # Limits
 //

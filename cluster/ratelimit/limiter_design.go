@@ -9,8 +9,8 @@ package ratelimit
 // # Terms
 //
 //   - A rule is a Limit with its key replaced by the name of its row.
-//   - A rule slides if its Max is at most 100, and its row then lists the latest calls. The row of
-//     any other rule counts the tokens that were taken in a window.
+//   - A rule slides if its Max is at most 100, and its row then lists the latest calls. A rule
+//     with a Burst is a bucket instead. The row of any other rule counts the tokens of a window.
 //   - A token is the permission for one call. A batch is several that a node takes at once, and a
 //     grant is the database's response to a request for them.
 //   - A pending token belongs to an Attempt that is in flight. To settle it is to keep it counted or
@@ -28,3 +28,4 @@ package ratelimit
 //	database.go    the limit on statements in flight, timeouts and outages
 //	sql.go         the statements for windows, and the differences between dialects
 //	sliding.go     the statements for sliding rules
+//	bucket.go      the statements and the decisions for buckets

@@ -22,7 +22,8 @@ type memory struct {
 	entries map[rule]*entry
 }
 
-// An entry is the state of one rule.
+// An entry is the state of one rule. For a bucket, pending counts the tokens that are being requested,
+// and requested is the time of the last response; see bucket.go.
 type entry struct {
 	// The node's own count is a limit of its own, and the only one during an outage. Its window
 	// follows the shared one, unless it began during an outage.
@@ -93,6 +94,9 @@ func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 		e = &entry{resets: resets}
 		m.entries[c.rule] = e
 	}
+	if c.isBucket() {
+		return e.decideBucket(c, now, resets, usable)
+	}
 
 	switch wait := e.refusal(c, now); {
 	case wait > 0 && e.resets >= resets:
@@ -129,6 +133,10 @@ func (e *entry) decideAlone(c call, now time.Duration) decision {
 
 // refusal returns how long the call is known to be refused, or 0.
 func (e *entry) refusal(c call, now time.Duration) (wait time.Duration) {
+	if c.isBucket() {
+		return e.knownWait(c, now)
+	}
+
 	// The node's own count refuses until its window ends, or only briefly if pending tokens may yet
 	// be returned.
 	if now < e.ownEnd && e.used > c.max-c.cost {
@@ -187,9 +195,14 @@ func (m *memory) record(e *entry, c call, g grant, responded bool, resets uint64
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	e.endRequest()
+	e.endRequest(c)
 	now := m.now()
-	if !responded {
+	switch {
+	case c.isBucket() && responded:
+		return e.recordDraw(c, g, now, resets)
+	case c.isBucket():
+		return e.drawAlone(c, now)
+	case !responded:
 		return e.decideAlone(c, now)
 	}
 
@@ -225,15 +238,23 @@ func (m *memory) record(e *entry, c call, g grant, responded bool, resets uint64
 }
 
 // abandon ends a request that was not sent.
-func (m *memory) abandon(e *entry) {
+func (m *memory) abandon(e *entry, c call) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	e.endRequest()
+	e.endRequest(c)
 }
 
-func (e *entry) endRequest() {
+func (e *entry) endRequest(c call) {
 	close(e.inFlight)
 	e.inFlight = nil
+	if !c.isBucket() {
+		return
+	}
+
+	e.pending -= c.cost
+	if e.pending > 0 {
+		e.inFlight = make(chan struct{})
+	}
 }
 
 // settle ends a token, and uncounts it unless keep is true.
@@ -242,6 +263,13 @@ func (m *memory) settle(t token, keep bool) {
 	defer m.mu.Unlock()
 
 	e := t.entry
+	if t.isBucket() {
+		if !keep {
+			e.sharedEnd -= min(t.price(), max(t.sharedEnd-m.now(), 0))
+		}
+		return
+	}
+
 	if e.ownEnd == t.ownEnd {
 		e.pending -= oneIf(t.pending) * t.cost
 		e.used -= oneIf(!keep) * t.cost
@@ -291,6 +319,9 @@ func (m *memory) own(r rule) (u usage, tokens int64) {
 	if e == nil {
 		return u, 0
 	}
+	if r.isBucket() {
+		return r.usageOf(e.debt(now)), 0
+	}
 
 	if now < e.ownEnd {
 		u = usage{e.used, e.ownEnd - now}
@@ -317,6 +348,9 @@ func (m *memory) evictLocked(now time.Duration) {
 	seen := 0
 	for r, e := range m.entries {
 		value := float64(e.used) / float64(r.max)
+		if r.isBucket() {
+			value = float64(e.debt(now)) / float64(r.capacity())
+		}
 		if e.ended(now) {
 			value = 0
 		} else if e.inFlight != nil || e.tokens > 0 || now < e.refusedUntil || value > 1 {

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// resetSQL keeps the window and its pending tokens, which their attempts will settle.
+	// resetSQL keeps the window and its pending tokens, which their attempts will settle. It
+	// makes a bucket full as of its latest call.
 	resetSQL = `UPDATE nines_rate_limits SET used=pending, calls='' WHERE name=?`
 
 	// One row, which never expires, counts all resets. Its name is a stored format, and is shorter

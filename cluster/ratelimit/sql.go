@@ -16,7 +16,7 @@ import (
 type grant struct {
 	tokens  int64
 	pending bool          // the window had pending tokens, which may be returned
-	left    time.Duration // until the window ends, or until a sliding rule allows a call
+	left    time.Duration // until the window ends, a sliding rule allows a call, or a bucket is full
 	stamp   int64         // identifies the token of a sliding rule
 }
 
@@ -42,6 +42,7 @@ type statements struct {
 	mysql        bool
 	take, settle statement
 	slide        statement
+	draw, refund statement
 	settleSlide  string
 	countReset   statement
 }
@@ -114,6 +115,8 @@ func newStatements(t *expiring.Table) statements {
 
 	s.take = newStatement(t, strings.NewReplacer(words...).Replace(take))
 	s.slide = newStatement(t, strings.NewReplacer(words...).Replace(slideText(t.Dialect)))
+	s.draw = newStatement(t, strings.NewReplacer(words...).Replace(drawText(t.Dialect)))
+	s.refund = newStatement(t, refundSQL)
 	s.countReset = newStatement(t, strings.NewReplacer(words...).Replace(countResetSQL))
 	s.settleSlide = t.SQL(settleCallSQL)
 	return s
@@ -121,8 +124,11 @@ func newStatements(t *expiring.Table) statements {
 
 // takeTokens requests up to batch tokens, of which the call needs its cost.
 func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, c call, batch int64) (grant, error) {
-	if c.slides() {
+	switch {
+	case c.slides():
 		return s.takeCall(ctx, q, c)
+	case c.isBucket():
+		return s.drawCall(ctx, q, c)
 	}
 
 	result, err := s.upsert(ctx, q, s.take, map[string]any{

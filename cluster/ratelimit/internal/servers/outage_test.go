@@ -30,20 +30,23 @@ func testOutage(t *testing.T, servers *lab.PostgresCluster) {
 	begun, spent, fresh := hourly("begun", 5), hourly("spent", 1), hourly("fresh", 5)
 	require.Equal(t, 4, ns[:1].allow(t, 4, begun))
 	require.Equal(t, 1, ns.allow(t, 4, spent))
+	require.Equal(t, 4, ns[:1].allow(t, 4, bucket("begun", 5)))
 
 	servers.Kill(0)
 	require.Equal(t, 10, ns.allow(t, 400, fresh), "each node enforces the limit alone")
 	require.Equal(t, 1, ns[:1].allow(t, 400, begun), "a node keeps its count")
 	require.Zero(t, ns.allow(t, 400, spent), "a refusal holds")
+	require.Equal(t, 1+5, ns.allow(t, 400, bucket("begun", 5)), "each node has a bucket")
 	signIn := hourly("sign-in", 1)
 	for _, l := range ns {
 		requireUncounted(t, l, signIn)
+		requireUncounted(t, l, bucket("sign-in", 1))
 	}
 	require.False(t, attempt(t, ns[0], succeed, spent), "a known refusal is no error")
 	require.True(t, health.IsWarning(ns[0].Check(t.Context())))
 	stats := ns[0].Stats()
 	require.True(t, stats.Alone)
-	require.EqualValues(t, 5+1, stats.AllowedAlone)
+	require.EqualValues(t, 5+1+1, stats.AllowedAlone)
 
 	servers.Start(0)
 	timing.EventuallySucceeds(t, func() error { return ns[0].Check(t.Context()) })

@@ -331,6 +331,9 @@ func TestBadInput(t *testing.T) {
 	l := open(t, 1, ratelimit.Config{DB: expiringtest.SQLite(t)})[0]
 	for want, limit := range map[string]ratelimit.Limit{
 		"Max is 0": {Interval: time.Second}, "Interval is 60ns": {Max: 1, Interval: 60},
+		"Burst is -1":          {Max: 1, Interval: time.Second, Burst: -1},
+		"Burst is 3651":        {Max: 1, Interval: 24 * time.Hour, Burst: 3651},
+		"Limit.Burst (2)":      {Max: 5, Interval: time.Second, Burst: 2, Cost: 3},
 		"Interval is 2562047h": {Max: 1, Interval: math.MaxInt64},
 		"Cost is -1":           {Max: 1, Interval: time.Second, Cost: -1}, "Cost is 3": {Max: 2, Interval: time.Second, Cost: 3},
 	} {

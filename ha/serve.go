@@ -22,24 +22,25 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// Serve takes the place of server.ListenAndServe. It runs the server and all parts until SIGINT or
+// Serve takes the place of server.ListenAndServe. It runs the servers and all parts until SIGINT or
 // SIGTERM arrives, ctx ends or a part fails, and then shuts down as [App.Run] does. A second signal
 // ends the process. A server without a ReadHeaderTimeout or ReadTimeout gets a ReadHeaderTimeout of
 // 10 s; a negative one turns that off.
 //
-// server may be nil, for a process that only runs jobs. Such a worker does not count as a web node
-// for readiness, "nines drain" or "nines status". A worker that has a server for its probes or
-// metrics sets cluster.Config.WorkerOnly instead.
-func (a *App) Serve(ctx context.Context, server *http.Server) error {
+// Pass several servers for several ports, such as one for metrics. Pass none, or nil, for a process
+// that only runs jobs. Such a worker does not count as a web node for readiness, "nines drain" or
+// "nines status". A worker that has a server for its probes or metrics sets
+// cluster.Config.WorkerOnly instead.
+func (a *App) Serve(ctx context.Context, servers ...*http.Server) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // The second signal gets the default handling.
-	return a.Run(ctx, nines.Config{Server: server})
+	return a.Run(ctx, nines.Config{Servers: slices.DeleteFunc(slices.Clone(servers), isNilServer)})
 }
 
 // Run is [nines.Run] with the App's parts in addition to cfg.Parts. Use it instead of Serve for
-// several servers, your own listeners or other timeouts. It does not handle signals. It returns nil
-// after a clean shutdown.
+// your own listeners or other timeouts. It does not handle signals. It returns nil after a clean
+// shutdown.
 //
 // Run returns an error if an application of another name is running on the same tables, unless one
 // of this name is too. On a new copy of such a database, it first waits for up to 70 s.
@@ -87,8 +88,7 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 		return a.borrowed != nil && p == any(a.borrowed)
 	})
 
-	servers := slices.DeleteFunc(append([]*http.Server{cfg.Server}, cfg.Servers...),
-		func(s *http.Server) bool { return s == nil })
+	servers := slices.DeleteFunc(append([]*http.Server{cfg.Server}, cfg.Servers...), isNilServer)
 	if len(servers) == 0 {
 		serving.Of(a.node).InferWorker()
 	}
@@ -118,6 +118,8 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	}
 	return nil
 }
+
+func isNilServer(s *http.Server) bool { return s == nil }
 
 // endOfWatch is the part that ends the watch of the pool and the App's presence. It is listed last,
 // and so is closed first. Otherwise the Close of a pgxpool among the parts would wait for their

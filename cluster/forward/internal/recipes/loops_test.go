@@ -21,7 +21,13 @@ import (
 // With this many loops, the chance that the hash gives one of three nodes none is below 1 in 10⁸.
 const loopCount = 50
 
-func mountLoops(app *ha.App, mux *http.ServeMux) (err error) {
+func mountLoops(app *ha.App, mux *http.ServeMux) error {
+	return mountLoopsWith((*ha.App).Spread, app, mux)
+}
+
+func mountCopiedLoops(app *ha.App, mux *http.ServeMux) error { return mountLoopsWith(spread, app, mux) }
+
+func mountLoopsWith(spread func(*ha.App, string, func(context.Context, *election.Lock)) error, app *ha.App, mux *http.ServeMux) (err error) {
 	var running sync.Map
 	for i := range loopCount {
 		err = errors.Join(err, spread(app, fmt.Sprint(i), func(ctx context.Context, _ *election.Lock) {
@@ -73,6 +79,12 @@ func (g *rig) awaitSpread(without ...int) {
 
 func TestLoops(t *testing.T) {
 	g := startRig(t, "loops")
+	g.killAndRoll(func(string) { g.awaitSpread() })
+}
+
+func TestLoopsBesideNodesThatRunTheCopiedRecipe(t *testing.T) {
+	programs := []string{"copied loops", "loops", "copied loops"}
+	g := startRig(t, "", func(cfg *nodeConfig) { cfg.Program, programs = programs[0], programs[1:] })
 	g.killAndRoll(func(string) { g.awaitSpread() })
 }
 

@@ -30,7 +30,7 @@ import (
 
 var programs = map[string]func(*ha.App, *http.ServeMux) error{
 	"sessions": mountMCP, "agents": mountAgents, "owners": mountCounters, "loops": mountLoops,
-	"cookies": mountSite,
+	"cookies": mountSite, "copied loops": mountCopiedLoops,
 
 	"ticker":    mountPoller(func(app *ha.App, p poller) error { return p.start(app, nil) }),
 	"tagged":    mountPoller(startOnWorker),

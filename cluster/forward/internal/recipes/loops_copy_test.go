@@ -10,7 +10,8 @@ import (
 	"github.com/nines-go/nines/ha"
 )
 
-// spread runs loop on one node, which depends on name. The loop must run until its context ends.
+// spread is the recipe that the guide of 0.1.7 had in place of App.Spread. It runs loop on one node,
+// which depends on name. The loop must run until its context ends.
 func spread(app *ha.App, name string, loop func(context.Context, *election.Lock)) error {
 	mutex, err := app.Mutex("loop/"+name, nil)
 	if err == nil && app.Node().Tag(app.Node().ID(), "loops") == "" { // the first call

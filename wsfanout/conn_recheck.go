@@ -120,7 +120,7 @@ func (c *Conn) recheckHandshake() error {
 			if h.cfg.NoRequestValues {
 				return c.recheckTopics(nil)
 			}
-			return c.recheckTopics(context.WithoutCancel(r.Context()))
+			return c.recheckTopics(r)
 		})
 	})
 }
@@ -164,10 +164,15 @@ func (c *Conn) authenticateAgain(r *http.Request, token []byte) (Identity, error
 }
 
 // recheckTopics ends the subscriptions that Authorize refuses. It stops at the first other error.
-// current has the values of a repeated handshake, or is nil.
-func (c *Conn) recheckTopics(current context.Context) error {
+// repeated is the handshake whose values Authorize gets, or nil for those of the first.
+func (c *Conn) recheckTopics(repeated *http.Request) error {
 	h := c.hub
 	first := cmp.Or(c.values, context.Background())
+	current := first
+	if repeated != nil {
+		current = context.WithoutCancel(repeated.Context())
+	}
+
 	authorize := func(values context.Context, topic string) error {
 		ctx, unbind := c.sock.Bind(values)
 		defer unbind()
@@ -179,10 +184,10 @@ func (c *Conn) recheckTopics(current context.Context) error {
 	var topics []string
 	h.delivery.WithLock(func() { topics = slices.Collect(maps.Keys(c.out.Subs)) })
 	for _, t := range topics {
-		err := authorize(cmp.Or(current, first), t)
+		err := authorize(current, t)
 
 		// The connection keeps its first values, with which the client could subscribe again.
-		if errors.Is(err, ErrForbidden) && current != nil && authorize(first, t) == nil {
+		if errors.Is(err, ErrForbidden) && repeated != nil && authorize(first, t) == nil {
 			return errNeedsClient
 		}
 

@@ -64,7 +64,7 @@ func (c *Conn) detachLocked(s *delivery.Subscriber, why UnsubscribeReason) {
 // denyLocked ends a subscription and notifies the client.
 func (c *Conn) denyLocked(s *delivery.Subscriber, why UnsubscribeReason, code, text string) {
 	c.detachLocked(s, why)
-	if c.kind == inProcess { // It has no other topic.
+	if c.kind == inProcess { // It cannot tell its reader of one topic alone.
 		c.sock.Close(closeRevoked, text)
 		return
 	}

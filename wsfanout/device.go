@@ -207,12 +207,8 @@ func (d *deviceCursor) save(ctx context.Context) {
 }
 
 // flush waits for a short time until the acknowledged cursor is saved. It is called when the
-// subscription has ended. The receiver may be nil.
+// subscription has ended.
 func (d *deviceCursor) flush() {
-	if d == nil {
-		return
-	}
-
 	d.mu.Lock()
 	if !isClosed(d.flushing) {
 		close(d.flushing)

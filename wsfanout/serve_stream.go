@@ -197,7 +197,7 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 
 	// When the HTTP server shuts down, send the client to another node.
 	defer context.AfterFunc(serving, func() {
-		spread := min(h.cfg.DrainSpread, time.Duration(h.admission.open.Load())*5*time.Millisecond)
+		spread := h.cfg.spreadOf(int(h.admission.open.Load()))
 		ch.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500+spread.Milliseconds())})))
 		ch.sock.Close(closeRestart, reasonRestart)
 	})()

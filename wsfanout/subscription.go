@@ -6,11 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/inflight"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/follow"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
@@ -27,24 +34,36 @@ func (p Position) Cursor() string {
 	return cursor.Cursor{Pos: cursor.Position{Epoch: epoch, Offset: p.Offset}}.String()
 }
 
-// SubscribeOptions are the options of Hub.Subscribe.
+// SubscribeOptions are the options of Hub.Subscribe and Hub.SubscribeMany.
 type SubscribeOptions struct {
 	// Cursor is where to resume, from Subscription.Cursor or Position.Cursor. By default the
 	// subscription starts at the topic's current end. For other text, Subscribe returns an error
 	// that matches fs.ErrInvalid.
 	Cursor string
+	// AfterID resumes a client that knows only the ID of its last message, as with Last-Event-ID. The
+	// later messages come from the retained ones or, through FillGap, from the outbox. If neither has
+	// that message, the first event is a gap, and all retained messages follow it. The ID must be that
+	// of only one message of the topic. Together with Cursor, AfterID is an error. So is a text
+	// that cannot be an ID, and that error matches fs.ErrInvalid.
+	//
+	// An ID has a place only in its own topic, so each other topic of SubscribeMany begins with such a
+	// gap. A client that can return Subscription.Cursor instead resumes all of them.
+	AfterID string
 	// Identity is the user whom the subscription serves. It is passed to FillGap. If it has a User,
 	// the subscription ends with that user's access; see [Subscription].
 	Identity Identity
-	// AsConn says that the subscription serves a client, which can reconnect to
-	// another node. It then counts for MaxConns, MaxPerUser and Stats.Conns, and it is ended and
-	// refused while the hub drains or its node is not serving. MaxPerUser exempts visitors.
+	// AsConn says that the subscription serves a client. Set it in every handler that streams to one,
+	// and leave it out if the process reads the topic for itself.
+	//
+	// Such a subscription is a connection like a WebSocket. It counts for MaxConns, MaxPerUser and
+	// Stats.Conns, and it is ended and refused while the hub drains or its node is not serving, so that
+	// the client moves to another node. MaxPerUser exempts visitors.
 	//
 	// A Device implies AsConn. So does a User in a hub without Authenticate and AuthenticateFrame,
 	// but that refuses such subscriptions for their number only if MaxConns or MaxPerUser is set.
 	AsConn bool
 	// Device names a client of that user that cannot keep a cursor itself, for example by its token.
-	// The hub then keeps the cursor in Config.Cursors, and a subscription without a Cursor resumes
+	// The hub then keeps the cursor in Config.Cursors, and one without Cursor and AfterID resumes
 	// after the last call of [Subscription.Ack] for the same user, device and topic, on any node.
 	// Several clients, such as the tabs of a browser, may share a Device. They can get messages
 	// again, and one that stays away for a minute while the others receive misses those messages.
@@ -63,8 +82,8 @@ type Event struct {
 	Filled bool
 }
 
-// A Subscription receives a topic inside this process, with the guarantees of a client: every
-// message once and in order, or else a gap.
+// A Subscription receives topics inside this process, with the guarantees of a client: every
+// message of a topic once and in order, or else a gap.
 //
 // It holds a position in the retained messages and at most a few hundred KiB of its own, so a slow
 // reader delays no one. If the position expires, the next event is a gap, whatever the topic's
@@ -77,18 +96,28 @@ type Event struct {
 // SubscribeOptions.AsConn.
 type Subscription struct {
 	conn    *Conn
-	topic   string
+	topics  []*subscribedTopic
+	byName  map[string]*subscribedTopic
+	many    bool // it comes from SubscribeMany, whose cursor has another form
 	limited bool // if it counts as a connection, MaxConns and MaxPerUser can refuse it
 	// interrupt belongs to the HTTP request that subscribed, and is nil without one.
 	interrupt context.Context
-	device    *deviceCursor // nil without SubscribeOptions.Device
-	released  chan struct{} // closed when its connection is unregistered; nil unless it was admitted
+	endsAt    atomic.Pointer[time.Time] // see endTime
+	released  chan struct{}             // closed when its connection is unregistered; nil unless it was admitted
 
 	reading sync.Mutex // held during Next
 	frames  []*sock.Frame
 
-	mu    sync.Mutex
-	state *follow.Topic
+	mu sync.Mutex // guards the state of the topics
+}
+
+// A subscribedTopic is one topic of a Subscription.
+type subscribedTopic struct {
+	name   string
+	state  *follow.Topic
+	device *deviceCursor // nil without SubscribeOptions.Device
+	// byID says that it begins at an ID that is not retained. A gap that is filled is then no news.
+	byID bool
 }
 
 // Subscribe subscribes this process to a topic, without calling Authorize. When it returns, the
@@ -99,24 +128,34 @@ type Subscription struct {
 // also refused above a limit and while the hub is not serving. The client should try again, unless
 // the error matches ErrForbidden.
 func (h *Hub) Subscribe(ctx context.Context, topic string, opts *SubscribeOptions) (*Subscription, error) {
-	s, err := h.subscribe(ctx, topic, cmp.Or(opts, &SubscribeOptions{}))
-	if err != nil && !errors.Is(err, ErrClosed) {
-		err = fmt.Errorf("wsfanout: subscribe: %w", err)
-	}
-	return s, err
+	return h.subscribe(ctx, []string{topic}, false, cmp.Or(opts, &SubscribeOptions{}))
 }
 
-func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) (*Subscription, error) {
+// SubscribeMany is [Hub.Subscribe] for up to Config.MaxTopics topics, with one Next and one cursor.
+// It counts as one connection. Each topic keeps its order, and a busy one starves no other. The
+// subscription ends if its user loses access to any of the topics.
+//
+// Its cursor takes about 60 bytes for each topic, and may come from a subscription to other topics.
+// A topic that the cursor lacks starts at its current end.
+func (h *Hub) SubscribeMany(ctx context.Context, topics []string, opts *SubscribeOptions) (*Subscription, error) {
+	return h.subscribe(ctx, topics, true, cmp.Or(opts, &SubscribeOptions{}))
+}
+
+func (h *Hub) subscribe(ctx context.Context, topics []string, many bool, o *SubscribeOptions) (_ *Subscription, err error) {
+	defer func() {
+		if err != nil && !errors.Is(err, ErrClosed) {
+			err = fmt.Errorf("wsfanout: subscribe: %w", err)
+		}
+	}()
+
 	began := h.now()
-	if err := h.cfg.checkTopic(topic); err != nil {
+	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
+	if err := h.checkSubscription(topics, o); err != nil {
 		return nil, err
 	}
-	from, err := cursor.Parse(o.Cursor)
-	switch {
-	case err != nil:
-		return nil, health.Describe("the cursor is not from Subscription.Cursor or Position.Cursor: "+err.Error(), fs.ErrInvalid)
-	case o.Device != "" && (o.Identity.User == "" || h.cfg.Cursors == nil):
-		return nil, errors.New("SubscribeOptions.Device needs Identity.User and Config.Cursors: set both")
+	from, err := h.parseCursors(o.Cursor, topics, many)
+	if err != nil {
+		return nil, err
 	}
 
 	if err := h.proto.waitUntilReady(ctx); err != nil {
@@ -134,7 +173,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 		sock:         local,
 		kind:         inProcess,
 		authStart:    began,
-		serverTopics: map[string]struct{}{topic: {}},
+		serverTopics: map[string]struct{}{},
 		pendingAuth:  &pendingAuth{since: began},
 	}
 
@@ -144,53 +183,49 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	c.staysOnNode = !asConn && !servesNoHTTP
 	c.initDelivery()
 	c.out.HasDevice = o.Device != ""
-	s := &Subscription{conn: c, limited: asConn || h.cfg.setsConnLimits, topic: topic, interrupt: inflight.Interrupt(ctx)}
-
-	if o.Device != "" {
-		s.device = newDeviceCursor(c, o.Device, topic)
+	s := &Subscription{
+		conn:      c,
+		byName:    map[string]*subscribedTopic{},
+		many:      many,
+		limited:   asConn || h.cfg.setsConnLimits,
+		interrupt: inflight.Interrupt(ctx),
 	}
-	if err := s.start(ctx, from, asConn); err != nil {
+
+	for i, name := range topics {
+		t := &subscribedTopic{name: name, state: follow.From(from[i])}
+		if o.Device != "" {
+			t.device = newDeviceCursor(c, o.Device, name)
+		}
+		c.serverTopics[name] = struct{}{}
+		s.topics = append(s.topics, t)
+		s.byName[name] = t
+	}
+
+	if err := s.start(ctx, o.AfterID, asConn); err != nil {
 		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// start admits the subscription, and waits until it is in place and its device's cursor is stored.
-func (s *Subscription) start(ctx context.Context, from cursor.Cursor, asConn bool) (err error) {
-	if asConn || s.conn.identity.User != "" {
-		if err := s.admit(); err != nil {
+func (h *Hub) checkSubscription(topics []string, o *SubscribeOptions) error {
+	switch {
+	case len(topics) == 0:
+		return errors.New("no topic is given: name at least one")
+	case len(topics) > h.cfg.MaxTopics:
+		return fmt.Errorf("%d topics are given, and Config.MaxTopics allows %d", len(topics), h.cfg.MaxTopics)
+	case o.Cursor != "" && o.AfterID != "":
+		return errors.New("SubscribeOptions has both Cursor and AfterID: set only one")
+	case len(o.AfterID) > maxIDLen || !utf8.ValidString(o.AfterID) || strings.HasPrefix(o.AfterID, "\x00"):
+		return health.Describe(fmt.Sprintf("AfterID is %.64q, which cannot be the ID of a message", o.AfterID), fs.ErrInvalid)
+	case o.Device != "" && (o.Identity.User == "" || h.cfg.Cursors == nil):
+		return errors.New("SubscribeOptions.Device needs Identity.User and Config.Cursors: set both")
+	}
+
+	for _, topic := range topics {
+		if err := h.cfg.checkTopic(topic); err != nil {
 			return err
 		}
-	}
-
-	if s.device != nil {
-		record, err := s.device.load(ctx)
-		if err != nil {
-			return err
-		} else if from.IsZero() {
-			from = record.resumeFrom(time.Now())
-		}
-	}
-
-	s.state = follow.From(from.Clone())
-	s.request()
-	s.frames, err = s.conn.sock.Take(ctx)
-	if s.conn.sock.Closing() {
-		return s.endError()
-	} else if err != nil {
-		return err
-	}
-
-	// The response gives Cursor its start. A gap is left for Next to report.
-	if f, _, err := frame.Decode(s.frames[0].Payload()); err == nil && f.Kind != frame.Lost {
-		if _, _, err = s.step(); err != nil {
-			return err
-		}
-	}
-
-	if s.device != nil {
-		return s.device.claim(ctx, s.Cursor())
 	}
 	return nil
 }
@@ -223,7 +258,7 @@ func (s *Subscription) admit() (err error) {
 		c.unregister()
 		c.sock.Abort()
 		c.sock.Finish()
-		s.device.flush()
+		s.flushDevices()
 		leave()
 		close(s.released)
 	})
@@ -268,27 +303,6 @@ func (s *Subscription) refuse(why refusal) error {
 	return fmt.Errorf("%s: %s", why.cause, why.remedy)
 }
 
-// request subscribes from the current cursor.
-func (s *Subscription) request() {
-	const ref = 1
-	h := s.conn.hub
-	opts := h.cfg.optionsOf(s.topic)
-
-	s.mu.Lock()
-	s.state.Request(ref)
-	from := s.state.Cursor().Clone()
-	s.mu.Unlock()
-
-	h.delivery.WithLock(func() {
-		c := s.conn
-		if c.pendingAuth != nil && c.pendingAuth.removed[s.topic] {
-			c.sock.Close(closeRevoked, "unsubscribed by the server")
-		}
-		_ = h.delivery.AttachLocked(&c.out, s.topic, opts.forDelivery(), from, ref) // one topic always fits
-		c.pendingAuth = nil
-	})
-}
-
 // An endedError says why the hub has ended a subscription.
 type endedError struct {
 	code   int // the close code that a socket would get
@@ -317,7 +331,8 @@ func (s *Subscription) endError() error {
 // it also matches ErrForbidden. Otherwise the client should reconnect.
 //
 // Next also returns ErrClosed when nines.Run stops its HTTP server, if ctx or the context of
-// Subscribe belongs to a request that is still in flight.
+// Subscribe belongs to a request that is still in flight. Such subscriptions end spread over
+// Config.DrainSpread, as sockets do.
 func (s *Subscription) Next(ctx context.Context) (Event, error) {
 	s.reading.Lock()
 	defer s.reading.Unlock()
@@ -340,14 +355,36 @@ func (s *Subscription) take(ctx context.Context) ([]*sock.Frame, error) {
 	interrupt := cmp.Or(inflight.Interrupt(ctx), s.interrupt)
 	if interrupt == nil {
 		return s.conn.sock.Take(ctx)
-	} else if interrupt.Err() != nil {
+	}
+	if interrupt.Err() != nil && !time.Now().Before(s.endTime(interrupt)) {
 		return nil, ErrClosed
 	}
 
+	waiting := &s.conn.hub.waitingRequests
+	waiting.Add(1)
+	defer waiting.Add(-1)
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(interrupt, func() { cancel(ErrClosed) })()
+	defer context.AfterFunc(interrupt, func() {
+		if backoff.Sleep(ctx, time.Until(s.endTime(interrupt))) == nil {
+			cancel(ErrClosed)
+		}
+	})()
 	return s.conn.sock.Take(ctx)
+}
+
+// endTime returns when the subscription ends, now that its server has begun to stop. The first call
+// draws that time, so that the clients do not hit the other nodes all at once.
+func (s *Subscription) endTime(interrupt context.Context) time.Time {
+	h := s.conn.hub
+	spread := h.cfg.spreadOf(int(max(h.waitingRequests.Load(), h.admission.open.Load())))
+	if stopping, ok := context.Cause(interrupt).(serving.StopCause); ok {
+		spread = min(spread, time.Until(stopping.Cutoff())/2)
+	}
+
+	s.endsAt.CompareAndSwap(nil, new(time.Now().Add(rand.N(max(spread, 1)))))
+	return *s.endsAt.Load()
 }
 
 // step applies the first waiting frame and reports whether it is an event.
@@ -355,21 +392,30 @@ func (s *Subscription) step() (e Event, ok bool, err error) {
 	f, data, err := frame.Decode(s.frames[0].Payload())
 	s.frames[0] = nil
 	s.frames = s.frames[1:]
-	if err != nil || f.Type == frame.Presence {
+	t := s.byName[f.Topic]
+	if err != nil || t == nil || f.Type == frame.Presence {
 		return e, false, err
 	}
 
 	s.mu.Lock()
-	verdict, err := s.state.Take(&f)
+	verdict, err := t.state.Take(&f)
 	s.mu.Unlock()
 	if verdict == follow.Hole {
-		s.request()
+		_ = s.request(t) // It has its place already.
 	}
-	if verdict != follow.Deliver || (f.Type == frame.Subscribed && f.Kind != frame.Lost) {
+	if verdict != follow.Deliver {
 		return e, false, err
 	}
 
-	e.Topic = s.topic
+	if f.Type == frame.Subscribed {
+		expected := t.byID && f.Filled
+		t.byID = false
+		if f.Kind != frame.Lost || expected {
+			return e, false, nil
+		}
+	}
+
+	e.Topic = t.name
 	e.Position = Position{Epoch: f.Epoch, Offset: f.Offset}
 	if f.Type == frame.Subscribed || f.Type == frame.Gap {
 		e.Gap = cmp.Or(f.Reason, "unknown")
@@ -384,11 +430,27 @@ func (s *Subscription) step() (e Event, ok bool, err error) {
 }
 
 // Cursor returns the position after the events that Next has returned. A later subscription, on any
-// node, resumes from it.
+// node, resumes from it. That of SubscribeMany suits only SubscribeMany.
 func (s *Subscription) Cursor() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.state.Cursor().String()
+	if !s.many {
+		return s.topics[0].state.Cursor().String()
+	}
+
+	var id cursor.EventID
+	for _, t := range s.topics {
+		if at := t.state.Cursor(); !at.IsZero() {
+			id.Topics = append(id.Topics, cursor.EventTopic{Name: t.name, Cursor: at})
+		}
+	}
+	return id.Packed()
+}
+
+func (s *Subscription) cursorOf(t *subscribedTopic) cursor.Cursor {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return t.state.Cursor().Clone()
 }
 
 // Ack records that the client has received the events that Next has returned, so that the next
@@ -397,9 +459,21 @@ func (s *Subscription) Cursor() string {
 // Ack does not wait. The cursor is stored in the background, at most ten times a second, and a
 // failure is logged and retried. If the node crashes first, the client gets those events again.
 func (s *Subscription) Ack() {
-	if s.device != nil {
-		s.device.ack(s.Cursor())
+	for _, t := range s.topics {
+		if t.device != nil {
+			t.device.ack(s.cursorOf(t).String())
+		}
 	}
+}
+
+func (s *Subscription) flushDevices() {
+	var wg sync.WaitGroup
+	for _, t := range s.topics {
+		if t.device != nil {
+			wg.Go(t.device.flush)
+		}
+	}
+	wg.Wait()
 }
 
 // Close ends the subscription and any call of Next. It waits for up to two seconds until the last
@@ -409,7 +483,7 @@ func (s *Subscription) Close() {
 	c.sock.Abort()
 	if s.released != nil {
 		<-s.released
-		s.device.flush() // Ack may have been called after the hub ended the subscription.
+		s.flushDevices() // Ack may have been called after the hub ended the subscription.
 		return
 	}
 	c.sock.Finish()

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"maps"
+	"math"
 	"net/url"
 	"slices"
 	"strings"
@@ -74,13 +75,33 @@ func (id EventID) String() string {
 		return text
 	}
 
-	b, complete := id.pack(true, MaxText)
+	b, complete := id.pack(true, MaxText, MaxEventID)
 	for _, maxLast := range []int{MaxText, shortMessageID, 0} {
 		if !complete {
-			b, complete = id.pack(false, maxLast)
+			b, complete = id.pack(false, maxLast, MaxEventID)
 		}
 	}
 	return packedPrefix + base64.RawURLEncoding.EncodeToString(b)
+}
+
+// Packed returns the packed form with all topics and message IDs, however long it is.
+func (id EventID) Packed() string {
+	b, _ := id.pack(true, MaxText, math.MaxInt)
+	return packedPrefix + base64.RawURLEncoding.EncodeToString(b)
+}
+
+// ParsePacked parses the result of Packed, which is untrusted input, if it has at most limit bytes.
+func ParsePacked(s string, limit int) (EventID, error) {
+	packed, ok := strings.CutPrefix(s, packedPrefix)
+	if !ok || len(s) > limit {
+		return EventID{}, errText
+	}
+
+	b, err := base64.RawURLEncoding.DecodeString(packed)
+	if err != nil {
+		return EventID{}, errText
+	}
+	return unpack(b)
 }
 
 // query returns the query form, or false if the ID cannot be written in it.
@@ -120,9 +141,9 @@ const (
 	hasSeen               // a position for Seen follows
 )
 
-// pack encodes the topics that fit, and reports whether all did. With names, it keeps the names of
-// the server's topics. It leaves out message IDs that are longer than maxLast.
-func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
+// pack encodes the topics that fit into a text of limit bytes, and reports whether all did. With
+// names, it keeps the names of the server's topics. It leaves out message IDs longer than maxLast.
+func (id EventID) pack(names bool, maxLast, limit int) (b []byte, complete bool) {
 	b = []byte{0}
 	if id.Partial {
 		b[0] = 1
@@ -168,7 +189,7 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 		text(c.Last)
 
 		// If this topic does not fit, end before it and set the flag for Partial.
-		if len(packedPrefix)+base64.RawURLEncoding.EncodedLen(len(b)) > MaxEventID {
+		if len(packedPrefix)+base64.RawURLEncoding.EncodedLen(len(b)) > limit {
 			b[0] = 1
 			return b[:start], false
 		}
@@ -178,12 +199,8 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 
 // ParseEventID parses an event ID, which is untrusted input from a client.
 func ParseEventID(s string) (id EventID, err error) {
-	if packed, ok := strings.CutPrefix(s, packedPrefix); ok && !strings.Contains(s, "=") {
-		b, err := base64.RawURLEncoding.DecodeString(packed)
-		if err != nil || len(s) > MaxEventID {
-			return id, errText
-		}
-		return unpack(b)
+	if strings.HasPrefix(s, packedPrefix) && !strings.Contains(s, "=") {
+		return ParsePacked(s, MaxEventID)
 	}
 
 	named, server, marked := strings.Cut(s, "&&")

@@ -59,7 +59,7 @@ func refuse(w http.ResponseWriter, err error) {
 
 func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
 	opts := &wsfanout.SubscribeOptions{Identity: id, AsConn: true, Cursor: r.Header.Get("Last-Event-ID")}
-	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
+	sub, err := hub.SubscribeMany(r.Context(), []string{"user/" + id.User, "announcements"}, opts)
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	if errors.Is(err, wsfanout.ErrForbidden) {
@@ -132,4 +132,30 @@ func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsf
 		}
 	}
 	json.NewEncoder(w).Encode(map[string]any{"cursor": sub.Cursor(), "messages": messages, "reload": reload})
+}
+
+func serveLines(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
+	opts := &wsfanout.SubscribeOptions{Identity: id, AsConn: true, AfterID: r.FormValue("since")}
+	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
+	if errors.Is(err, fs.ErrInvalid) {
+		http.Error(w, "since is not the ID of a message", http.StatusBadRequest)
+		return
+	} else if err != nil {
+		refuse(w, err)
+		return
+	}
+	defer sub.Close()
+
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	for http.NewResponseController(w).Flush() == nil {
+		e, err := sub.Next(r.Context())
+		switch {
+		case err != nil:
+			return
+		case e.Gap == "":
+			json.NewEncoder(w).Encode(map[string]string{"id": e.ID, "text": string(e.Data)})
+		case !e.Filled:
+			fmt.Fprintln(w, `{"reload":true}`)
+		}
+	}
 }

@@ -39,7 +39,7 @@ func TestGuideHasTheTestedCode(t *testing.T) {
 	source, err := os.ReadFile("handlers_test.go")
 	require.NoError(t, err)
 	funcs := strings.Split(string(source), "\nfunc ")[1:]
-	require.Len(t, funcs, 4)
+	require.Len(t, funcs, 5)
 	for _, text := range funcs {
 		require.Contains(t, string(guide), "func "+text)
 	}
@@ -58,12 +58,12 @@ func startNode(t *testing.T, db *sqlx.DB, network *wsfanouttest.Network, name st
 	require.NoError(t, err)
 	hub, err := wsfanout.New(wsfanout.Config{Transport: transport, Cursors: values, Logger: quiet})
 	require.NoError(t, err)
-	box, err := outbox.Open(t.Context(), outbox.Config{DB: db, Hub: hub, Logger: quiet})
+	box, err := outbox.Open(t.Context(), outbox.Config{DB: db, Hub: hub, Logger: quiet, Topics: func(string) bool { return true }})
 	require.NoError(t, err)
 	stretch.Timeouts(hub, box)
 	mux := http.NewServeMux()
 	for path, serve := range map[string]func(*wsfanout.Hub, http.ResponseWriter, *http.Request, wsfanout.Identity){
-		"/socket": serveSocket, "/events": serveEvents, "/poll": servePoll,
+		"/socket": serveSocket, "/events": serveEvents, "/poll": servePoll, "/lines": serveLines,
 	} {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			serve(hub, w, r, wsfanout.Identity{User: "ann", Session: "token"})
@@ -180,6 +180,24 @@ func (c *client) poll(ctx context.Context, base string) {
 	c.ready.Store(true)
 }
 
+// lines sends the ID of its last message.
+func (c *client) lines(ctx context.Context, base string) {
+	res, err := get(ctx, base+"/lines?since="+url.QueryEscape(c.cursor), "")
+	if err != nil {
+		return
+	}
+	defer res.Body.Close()
+	c.ready.Store(true)
+	for lines := json.NewDecoder(res.Body); ; {
+		var line struct{ ID, Text string }
+		if lines.Decode(&line) != nil {
+			return
+		}
+		c.add(line.Text)
+		c.cursor = line.ID
+	}
+}
+
 // Each kind of client gets every message in order, through the crash of its node and then of the
 // whole cluster. The two sockets share a device and begin on different nodes.
 func TestNoMessageIsLost(t *testing.T) {
@@ -234,6 +252,7 @@ func testNoMessageIsLost(t *testing.T, db *sqlx.DB) {
 	connect(b, (*client).socket)
 	connect(a, (*client).events)
 	connect(a, (*client).poll)
+	connect(b, (*client).lines)
 
 	var want []string
 	publish := func(n *node) {
@@ -275,7 +294,7 @@ func testNoMessageIsLost(t *testing.T, db *sqlx.DB) {
 	require.Positive(t, c.box.Stats().Filled)
 	for _, c := range clients[2:] {
 		c.mu.Lock()
-		assert.Equal(t, want, c.got, "a client with a cursor gets no repeats")
+		assert.Equal(t, want, c.got, "a client with a cursor or an ID gets no repeats")
 		c.mu.Unlock()
 	}
 

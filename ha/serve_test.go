@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -19,6 +20,7 @@ import (
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -34,6 +36,30 @@ func TestServeReturnsUncheckedErrors(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	require.Equal(t, http.StatusServiceUnavailable, get(page, "/ha/", "").Code)
+}
+
+func TestServeRunsSeveralServers(t *testing.T) {
+	app := open(t, sqlitePool(t), nil)
+	servers := []*http.Server{nil}
+	for _, name := range []string{"public", "metrics"} {
+		servers = append(servers, &http.Server{
+			Addr:    fmt.Sprint("127.0.0.1:", lab.FreePort(t)),
+			Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Server", name) }),
+		})
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	done := make(chan error)
+	go func() { done <- app.Serve(ctx, servers...) }()
+
+	for i, name := range []string{"public", "metrics"} {
+		timing.Eventually(t, func() bool {
+			res, err := http.Head("http://" + servers[i+1].Addr)
+			return err == nil && res.Body.Close() == nil && res.Header.Get("Server") == name
+		})
+	}
+	stop()
+	require.NoError(t, <-done)
 }
 
 func TestAFailingPartEndsServe(t *testing.T) {

@@ -7,7 +7,7 @@ import "github.com/nines-go/nines/internal/serving"
 func linkServerParts(cfg Config, others []*part) (parts []*part) {
 	for _, value := range cfg.Parts {
 		if source, ok := value.(serving.LinkServer); ok {
-			handler := newDrainHandler(source.Handler(), cfg.EndSilentStreams)
+			handler := newDrainHandler(source.Handler())
 			server, listener := source.NewServer(handler)
 			parts = append(parts, endpoint{server, listener}.part(handler, others))
 		}

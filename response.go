@@ -3,6 +3,7 @@ package nines
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/inflight"
 )
 
@@ -20,21 +22,21 @@ type response struct {
 	ctx        context.Context
 	draining   *atomic.Bool
 	method     string
+	chunked    bool // the protocol marks the end of a response, as HTTP/1.0 does not
 	classifier inflight.Classifier
 
 	mu        sync.Mutex
-	started   bool          // the header has been written
-	kind      inflight.Kind // so far
-	onFlush   inflight.Kind // the kind that a flush reveals
-	writing   int           // calls in progress
-	active    bool          // a call has ended since the last check
-	released  bool          // the handler has returned or taken over the connection
-	truncated bool          // it was ended for its silence, or aborted
+	started   bool // the header has been written
+	stream    bool // it has been flushed, or is an event stream
+	released  bool // the handler has returned or taken over the connection
+	truncated bool // it was cut or aborted
 }
 
 func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, draining *atomic.Bool) *response {
-	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method}
-	res.classifier, res.kind = inflight.Classify(r)
+	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method, chunked: r.ProtoAtLeast(1, 1)}
+	var kind inflight.Kind
+	res.classifier, kind = inflight.Classify(r)
+	res.stream = kind != inflight.Ordinary
 	return res
 }
 
@@ -49,51 +51,27 @@ func (w *response) writer() http.ResponseWriter {
 	return w
 }
 
-// watch runs from when the server stops until the handler returns. It calls interrupt after the
-// first interval, which ends waits such as that of Subscription.Next, and cancel if the response is
-// a stream. The comment of Run lists the kinds of stream.
-//
-// An open-ended response may also be a download that will finish, so its silence ends it only after
-// cutoff.
-func (w *response) watch(interval time.Duration, cutoff time.Time, interrupt, cancel func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
+// watch runs from when the server stops until the handler returns. It calls interrupt after grace,
+// which ends waits such as that of Subscription.Next, and cuts a stream at cutoff.
+func (w *response) watch(grace time.Duration, cutoff time.Time, interrupt, cancel func()) {
+	_ = backoff.Sleep(w.ctx, grace) // It ends early if the handler has returned, or the client has gone.
+	w.mu.Lock()
+	if !w.released {
+		interrupt()
+	}
+	w.mu.Unlock()
 
-	silent := 0 // intervals in a row without a write
-	for done := false; !done; {
-		select {
-		case <-ticker.C:
-		case <-w.ctx.Done(): // the handler has returned, or the client has gone
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			if !w.released {
-				interrupt()
-			}
-			return
-		}
+	// An interrupted handler has time to end its response, even in the shortest shutdown.
+	if backoff.Sleep(w.ctx, max(time.Until(cutoff), grace)) != nil {
+		return
+	}
 
-		w.mu.Lock()
-		silent++
-		if w.active || w.writing > 0 {
-			silent = 0
-			w.active = false
-		}
-
-		done = w.released
-		if !done {
-			interrupt()
-			lastChance := w.kind == inflight.OpenEnded && time.Now().After(cutoff)
-			endsIfSilent := w.kind == inflight.Awaited || lastChance
-			w.truncated = silent >= idleChecks && endsIfSilent
-
-			done = w.truncated || w.kind == inflight.EventStream
-			if done {
-				cancel()
-				// The handler may be blocked by a client that does not read.
-				_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(2 * interval))
-			}
-		}
-		w.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.stream && !w.released {
+		w.truncated = true
+		cancel()
+		inflight.FailWrites(w.ResponseWriter) // The handler may be blocked by a client that does not read.
 	}
 }
 
@@ -109,10 +87,32 @@ func (w *response) finish() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.startLocked()
-	if w.truncated {
-		// The response may have been a stalled download, which must not look complete.
-		panic(http.ErrAbortHandler)
+	if !w.truncated {
+		return
 	}
+
+	// The response may have been a download, which must not look complete.
+	if !w.chunked {
+		reset(w.ResponseWriter)
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// reset ends a TCP connection with an error. An HTTP/1.0 client, such as nginx by default, takes a
+// connection that is closed for the end of the body.
+func reset(w http.ResponseWriter) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // If it fails, the connection is already broken.
+	}
+	_ = conn.Close()
 }
 
 // startLocked completes and classifies the header just before it is written.
@@ -126,25 +126,16 @@ func (w *response) startLocked() {
 	if w.draining.Load() && w.method != http.MethodConnect {
 		header.Set("Connection", "close") // HTTP/2 sends GOAWAY instead
 	}
-	w.kind, w.onFlush = w.classifier.Kinds(header)
+	kind, _ := w.classifier.Kinds(header)
+	w.stream = kind != inflight.Ordinary
 }
 
-// beginWrite and endWrite enclose each call that may block on the client.
+// beginWrite precedes each call that sends a part of the response.
 func (w *response) beginWrite(flush bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.startLocked()
-	w.writing++
-	if flush {
-		w.kind = w.onFlush
-	}
-}
-
-func (w *response) endWrite() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.writing--
-	w.active = true
+	w.stream = w.stream || flush
 }
 
 func (w *response) WriteHeader(status int) {
@@ -175,13 +166,11 @@ func (w *response) Write(p []byte) (int, error) {
 	}
 
 	w.beginWrite(false)
-	defer w.endWrite()
 	return w.ResponseWriter.Write(p)
 }
 
 func (w *response) WriteString(s string) (int, error) {
 	w.beginWrite(false)
-	defer w.endWrite()
 	return io.WriteString(w.ResponseWriter, s)
 }
 
@@ -189,7 +178,6 @@ func (w *response) Flush() { _ = w.FlushError() }
 
 func (w *response) FlushError() error {
 	w.beginWrite(true)
-	defer w.endWrite()
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 
@@ -230,7 +218,6 @@ func (w http1Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 // ReadFrom lets net/http use sendfile.
 func (w http1Response) ReadFrom(r io.Reader) (int64, error) {
 	w.beginWrite(false)
-	defer w.endWrite()
 	if to, ok := w.ResponseWriter.(io.ReaderFrom); ok {
 		return to.ReadFrom(r)
 	}

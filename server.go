@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// streamGrace is how long a stream has to end by itself once the server stops, and the interval
-	// at which the requests in flight are examined from then on.
+	// streamGrace is how long a request may go on waiting for a subscription once the server stops,
+	// and how long a handler has to return once its stream is cut.
 	streamGrace = 500 * time.Millisecond
-	// idleChecks is the number of those intervals after which a silent response counts as a stream.
-	idleChecks = 6
+	// gracesInStep shortens that time in a short shutdown.
+	gracesInStep = 12
 
 	// readHeaderTimeout keeps half a request from holding its connection for ever.
 	readHeaderTimeout = 10 * time.Second
@@ -95,12 +95,12 @@ func listen(endpoints []endpoint) (err error) {
 
 // serverParts wraps the handler of each server so that a shutdown can end its connections and
 // streams, and returns a part for each endpoint.
-func serverParts(endpoints []endpoint, others []*part, endSilent bool) (parts []*part) {
+func serverParts(endpoints []endpoint, others []*part) (parts []*part) {
 	handlers := map[*http.Server]*drainHandler{}
 	configs := map[*tls.Config]bool{}
 	for _, e := range endpoints {
 		if server := e.server; handlers[server] == nil {
-			handlers[server] = newDrainHandler(server.Handler, endSilent)
+			handlers[server] = newDrainHandler(server.Handler)
 			server.Handler = handlers[server]
 			if server.ReadHeaderTimeout == 0 && server.ReadTimeout == 0 { // ReadTimeout covers the header too
 				server.ReadHeaderTimeout = readHeaderTimeout
@@ -157,15 +157,14 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 // A drainHandler closes connections after their responses while the server drains, and ends streams
 // when it stops. http.Server.Shutdown would wait for them forever.
 type drainHandler struct {
-	next      http.Handler
-	endSilent bool // see Config.EndSilentStreams
-	draining  atomic.Bool
+	next     http.Handler
+	draining atomic.Bool
 
 	stopping context.Context
 	cancel   context.CancelFunc
 	stopOnce sync.Once
 	grace    time.Duration // set before stopping ends
-	cutoff   time.Time     // likewise; the last moment for ending a response that may be a stream
+	cutoff   time.Time     // likewise; when streams are cut
 }
 
 // A stopCause is the cause with which a stopping server interrupts a request. Package linkhttp reads
@@ -177,12 +176,12 @@ func (c stopCause) Cutoff() time.Time { return c.cutoff }
 
 var _ serving.StopCause = stopCause{}
 
-func newDrainHandler(next http.Handler, endSilent bool) *drainHandler {
+func newDrainHandler(next http.Handler) *drainHandler {
 	if next == nil {
 		next = http.DefaultServeMux
 	}
 
-	h := &drainHandler{next: next, endSilent: endSilent}
+	h := &drainHandler{next: next}
 	h.stopping, h.cancel = context.WithCancel(context.Background())
 	return h
 }
@@ -215,8 +214,8 @@ func (h *drainHandler) drainWith(ctx context.Context, node clusterNode) {
 func (h *drainHandler) shutdown(ctx context.Context, server *http.Server) (err error) {
 	h.stopOnce.Do(func() {
 		deadline, _ := ctx.Deadline()
-		h.grace = max(min(streamGrace, time.Until(deadline)/(2*idleChecks)), time.Millisecond)
-		// A response is examined once in an interval, and Shutdown polls every 0.55 s at most.
+		h.grace = max(min(streamGrace, time.Until(deadline)/gracesInStep), time.Millisecond)
+		// Shutdown polls every 0.55 s at most.
 		h.cutoff = deadline.Add(-h.grace - 700*time.Millisecond)
 
 		h.cancel()
@@ -234,11 +233,7 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Nothing watches the request until the server begins to stop.
 	interrupted, interrupt := context.WithCancelCause(context.Background())
 	defer context.AfterFunc(h.stopping, func() {
-		silentCutoff := h.cutoff
-		if h.endSilent {
-			silentCutoff = time.Time{}
-		}
-		res.watch(h.grace, silentCutoff, func() { interrupt(stopCause{h.cutoff}) }, cancel)
+		res.watch(h.grace, h.cutoff, func() { interrupt(stopCause{h.cutoff}) }, cancel)
 	})()
 
 	// The request is changed in place, because net/http stores trailers in the original and removes

@@ -58,6 +58,9 @@ type site struct {
 
 const siteURL = "http://site.test/"
 
+// streamLimit is how long an endless stream may delay a shutdown that has 25 s.
+const streamLimit = 17 * time.Second
+
 // serve runs test against handler over HTTP/1.1 and HTTP/2.
 func serve(t *testing.T, delay time.Duration, handler http.HandlerFunc, test func(*testing.T, site)) {
 	serveWith(t, nines.Config{DrainDelay: delay}, handler, test)
@@ -145,7 +148,7 @@ func TestResponsesDuringTheDrainCloseTheirConnections(t *testing.T) {
 	}
 }
 
-func TestShutdownEndsEventStreams(t *testing.T) {
+func TestShutdownBreaksEndlessEventStreams(t *testing.T) {
 	for name, loop := range map[string]func(http.ResponseWriter, *http.Request){
 		"silent": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
 		"busy": func(w http.ResponseWriter, r *http.Request) {
@@ -165,11 +168,66 @@ func TestShutdownEndsEventStreams(t *testing.T) {
 				loop(w, r)
 			}, func(t *testing.T, s site) {
 				_, err := s.get(t, siteURL)
-				require.NoError(t, err)
-				s.requireStopsWithin(t, 3*time.Second)
+				require.Error(t, err, "a stream that is cut must not look complete")
+				s.requireStopsWithin(t, streamLimit)
 			})
 		})
 	}
+}
+
+func TestShutdownFinishesAStreamThatEndsInTime(t *testing.T) {
+	for _, mediaType := range []string{"text/event-stream", "application/x-ndjson"} {
+		serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", mediaType)
+			for i := 0; i < 150 && r.Context().Err() == nil; i++ {
+				fmt.Fprint(w, "x")
+				w.(http.Flusher).Flush()
+				time.Sleep(100 * time.Millisecond)
+			}
+		}, func(t *testing.T, s site) {
+			body, err := s.get(t, siteURL)
+			require.NoError(t, err)
+			require.Len(t, body, 150)
+			s.requireStopsWithin(t, 15*time.Second)
+		})
+	}
+}
+
+func TestProgramCanEndItsStreamsAtOnce(t *testing.T) {
+	serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+		stopping := make(chan struct{})
+		r.Context().Value(http.ServerContextKey).(*http.Server).RegisterOnShutdown(func() { close(stopping) })
+		w.(http.Flusher).Flush()
+		<-stopping
+	}, func(t *testing.T, s site) {
+		_, err := s.get(t, siteURL)
+		require.NoError(t, err)
+		s.requireStopsWithin(t, 2*time.Second)
+	})
+}
+
+func TestStreamThatIsCutBreaksForAnHTTP10Client(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		stop()
+		<-r.Context().Done()
+	})}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		_ = nines.Run(ctx, nines.Config{Server: server, Listener: listener, ShutdownTimeout: 6 * time.Second})
+	})
+
+	conn, err := net.Dial("tcp", listener.Addr().String())
+	require.NoError(t, err)
+	defer conn.Close()
+	fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
+	_, err = io.ReadAll(conn)
+	require.Error(t, err)
 }
 
 func TestShutdownEndsAnEventStreamThatIsNotRead(t *testing.T) {
@@ -182,27 +240,25 @@ func TestShutdownEndsAnEventStreamThatIsNotRead(t *testing.T) {
 		res, err := s.Get(siteURL)
 		require.NoError(t, err)
 		defer res.Body.Close()
-		s.requireStopsWithin(t, 4*time.Second)
+		s.requireStopsWithin(t, streamLimit)
 	})
 }
 
 func TestShutdownBreaksASilentResponse(t *testing.T) {
-	for _, mediaType := range []string{"", "text/plain", "application/json", "Application/X-NDJSON; charset=utf-8"} {
-		for early, limit := range map[bool]time.Duration{true: 6 * time.Second, false: 17 * time.Second} {
-			serveWith(t, nines.Config{EndSilentStreams: early}, func(w http.ResponseWriter, r *http.Request) {
-				if mediaType != "" {
-					w.Header().Set("Content-Type", mediaType)
-				}
-				fmt.Fprintln(w, "{}")
-				w.(http.Flusher).Flush()
-				<-r.Context().Done()
-			}, func(t *testing.T, s site) {
-				body, err := s.get(t, siteURL)
-				require.Equal(t, "{}\n", body)
-				require.Error(t, err, "a stalled download must not look complete")
-				s.requireStopsWithin(t, limit)
-			})
-		}
+	for _, mediaType := range []string{"", "text/plain", "application/json", "multipart/x-mixed-replace"} {
+		serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+			if mediaType != "" {
+				w.Header().Set("Content-Type", mediaType)
+			}
+			fmt.Fprintln(w, "{}")
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		}, func(t *testing.T, s site) {
+			body, err := s.get(t, siteURL)
+			require.Equal(t, "{}\n", body)
+			require.Error(t, err, "a stalled download must not look complete")
+			s.requireStopsWithin(t, streamLimit)
+		})
 	}
 }
 
@@ -213,7 +269,7 @@ func TestShutdownEndsAnEventStreamWithoutAHeader(t *testing.T) {
 		req.Header.Set("Accept", "text/event-stream")
 		_, err = s.Do(req)
 		require.Error(t, err)
-		s.requireStopsWithin(t, 6*time.Second)
+		s.requireStopsWithin(t, streamLimit)
 	})
 }
 

@@ -12,7 +12,7 @@ const (
 	Ordinary    Kind = iota // is waited for
 	OpenEnded               // may be a download or an endless stream
 	Awaited                 // should become an event stream
-	EventStream             // is ended, because its client reconnects
+	EventStream             // is one, so its client reconnects
 )
 
 // A Classifier finds the Kind of a request's response.

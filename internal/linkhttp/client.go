@@ -77,9 +77,8 @@ type exchange struct {
 	dirty   bool    // w has data that is not flushed
 	form    string  // the part of originHeader that describes a parsed form
 
-	// A shutdown reads these, which are set when the final response arrives.
-	mediaType atomic.Value // a string
-	finite    atomic.Bool  // it has a length
+	// finite says that the final response has arrived with a length. A shutdown reads it.
+	finite atomic.Bool
 }
 
 var (

@@ -20,7 +20,6 @@ func (x *exchange) copyResponse(res *http.Response) error {
 	delete(res.Header, "Connection")
 	notes := applyHeader(header, res.Header)
 	moveHeader(header, lengthHeader, "Content-Length")
-	x.mediaType.Store(header.Get("Content-Type"))
 
 	announced := slices.Sorted(maps.Keys(res.Trailer))
 	if len(announced) > 0 {

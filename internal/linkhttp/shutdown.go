@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"regexp"
 	"sync"
 	"time"
 
@@ -14,14 +13,12 @@ import (
 )
 
 const (
-	// streamGrace is how long a sequence of JSON records can continue once its server stops.
+	// streamGrace is how long a stream can continue once a server stops that names no cutoff.
 	streamGrace = 5 * time.Second
 	// minPollGrace is the least time that a possible long poll gets. The cutoff is about a second
 	// before the server's deadline, which would take most of a short shutdown from ordinary requests.
 	minPollGrace = 2 * time.Second
 )
-
-var jsonRecords = regexp.MustCompile(`(?i)ndjson|jsonl|json-seq|stream\+json`)
 
 var errCutoff = errors.New("this node is stopping, and cannot wait any longer for the response")
 
@@ -60,24 +57,14 @@ func (x *exchange) endWithServer(cancel context.CancelCauseFunc) (stop func()) {
 	})
 }
 
-// awaitCutoff returns the cause with which the exchange must end, or nil when ctx ends. A sequence
-// of JSON records is rarely a download, and gets at most streamGrace.
+// awaitCutoff returns the cause with which the exchange must end, or nil when ctx ends.
 func (x *exchange) awaitCutoff(ctx context.Context, grace time.Duration, endPolls bool) error {
-	cutoff := time.Now().Add(grace)
-	for wait := min(grace, streamGrace); backoff.Sleep(ctx, wait) == nil; {
-		left := time.Until(cutoff)
-		mediaType, _ := x.mediaType.Load().(string)
-		streamIsDue := left <= 0 || jsonRecords.MatchString(mediaType)
-
+	for wait := grace; backoff.Sleep(ctx, wait) == nil; wait = CutoffDelay {
 		switch {
-		case streamIsDue && x.conn.Marked():
+		case x.conn.Marked():
 			return context.Canceled
-		case left > 0:
-			wait = min(left, CutoffDelay)
 		case endPolls && !x.finite.Load():
 			return errCutoff
-		default:
-			wait = CutoffDelay
 		}
 	}
 	return nil

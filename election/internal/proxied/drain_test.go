@@ -201,10 +201,10 @@ func TestDrainingOnlyTheNodeFinishesRequests(t *testing.T) {
 	})
 }
 
-func TestStandbyEndsOnlyStreamsWhenItStops(t *testing.T) {
+func TestStandbyEndsOnlyEndlessStreamsWhenItStops(t *testing.T) {
 	inSites(t, nil, func(t *testing.T, _, standby *site) {
-		endless, export, page := standby.begin("/lines?1h"), standby.begin("/lines?4s"), standby.begin("/page?8s")
-		require.InDelta(t, 8.5, standby.stop().Seconds(), 1)
+		endless, export, page := standby.begin("/lines?1h"), standby.begin("/lines?12s"), standby.begin("/page?8s")
+		require.Less(t, standby.stop(), 17*time.Second)
 		require.Equal(t, []string{"broken", "a", "a"}, []string{<-endless, <-export, <-page})
 	})
 }

@@ -98,11 +98,16 @@ func (db *DB) Check(ctx context.Context) error {
 	ctx = connbudget.OnProgramPool(connbudget.Poll(ctx))
 	pool := connbudget.Pool{DB: db, Dialect: db.dialect, Part: "check"}
 	// A proxy may respond to a ping by itself.
-	if err := connbudget.QueryRow(ctx, pool, "SELECT 1").Scan(new(int)); err != nil {
-		return health.Failure(fmt.Errorf("nines: database: %w", err),
-			"check that this host can reach the database, and that the pool has a free connection")
+	err := connbudget.QueryRow(ctx, pool, "SELECT 1").Scan(new(int))
+	if err == nil {
+		return nil
 	}
-	return nil
+
+	err = fmt.Errorf("nines: database: %w", err)
+	if errors.Is(err, connbudget.ErrFull) {
+		return health.Failure(err, "look for slow statements and for transactions or rows that are not closed, or raise the pool's limit")
+	}
+	return health.Failure(health.Outage(err), "check that the database runs, and that this host can reach it")
 }
 
 // Generation changes when dbrouter replaces the master's pool. It is 0 for any other database.

@@ -39,11 +39,32 @@ func (n *Node) Events() []Event {
 // eventLog turns changes of members into log lines and events, and keeps the latest events.
 type eventLog struct {
 	log      *slog.Logger
+	names    logNames
 	recorded map[string]recordedState // by member ID; only the worker uses it
 
 	mu     sync.Mutex
 	recent []Event
 	counts map[string]uint64 // the number of events of each kind since New
+}
+
+// logNames names nodes in the log. The default name is that of the host, which may run several, so
+// it gets the end of the node's ID, as on the console.
+type logNames struct {
+	own string // Config.NodeName as the program has set it
+}
+
+func (l logNames) ofSelf(name, id string) string {
+	if l.own != "" {
+		return name
+	}
+	return l.ofMember(name, id)
+}
+
+func (l logNames) ofMember(name, id string) string {
+	if l.own != "" && name != l.own {
+		return name
+	}
+	return name + "#" + id[max(len(id)-4, 0):]
 }
 
 // recordedState is a member's state and Info revision when the log last recorded it. The state is
@@ -74,7 +95,7 @@ func (l *eventLog) record(e membership.Member, m Member) {
 	}
 
 	l.recorded[e.ID] = next
-	args := []any{"member", m.Name, "id", m.ID}
+	args := []any{"member", l.names.ofMember(m.Name, m.ID), "id", m.ID}
 	if m.Addr != "" {
 		args = append(args, "addr", m.Addr)
 	}

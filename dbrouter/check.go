@@ -46,8 +46,11 @@ func (r *Router) Check(ctx context.Context) error {
 	m := t.master.stats()
 	if !m.Healthy || m.Standby {
 		text := fmt.Sprintf("master %q: %s", m.Address, cmp.Or(m.LastError, "it must pass another probe"))
-		return fail(&sourceError{text, t.master.networkError()},
-			"start the database, or set DataSource to the server that accepts writes and reload")
+		var err error = &sourceError{text, t.master.networkError()}
+		if !m.Standby {
+			err = health.Outage(err)
+		}
+		return fail(err, "start the database, or set DataSource to the server that accepts writes and reload")
 	}
 
 	var errs []error

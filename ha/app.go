@@ -321,7 +321,7 @@ func (a *App) Values() *kv.Store { return a.values }
 func (a *App) Parts() []any {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Concat(a.pools, a.parts)
+	return slices.Concat(a.pools, a.parts, []any{checks{&a.probes}})
 }
 
 // Add has the App run, check and stop the program's own parts, such as a func(context.Context) error

@@ -195,13 +195,14 @@ func (p backgroundPool) Stats() sql.DBStats { return p.background.Stats() }
 func (p backgroundPool) Check(ctx context.Context) error {
 	const remedy = "check that the background pool can reach the database, and that nothing else uses it"
 	before, err := locate(ctx, p.background)
-	if errors.Is(err, context.DeadlineExceeded) {
-		// While all commits wait, the parts fill this pool on every node, and chance decides whose
-		// check gets a connection. That must not take a node out of rotation.
-		return health.Warning(fmt.Errorf("ha: background pool: %w", err), remedy)
-	}
 	if err != nil {
-		return health.Failure(fmt.Errorf("ha: background pool: %w", err), remedy)
+		err = fmt.Errorf("ha: background pool: %w", err)
+		if errors.Is(err, context.DeadlineExceeded) {
+			// While all commits wait, the parts fill this pool on every node, and chance decides whose
+			// check gets a connection. That must not take a node out of rotation.
+			return health.Warning(err, remedy)
+		}
+		return health.Failure(health.Outage(err), remedy)
 	}
 
 	// The application's pool has its own check.

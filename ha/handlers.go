@@ -2,6 +2,7 @@ package ha
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/http"
 	"sync/atomic"
@@ -74,6 +75,17 @@ func (a *App) createHandlers(parts []any) error {
 		a.probes.set(page.Health())
 	}
 	return err
+}
+
+// checks is the part through which package haprom gets the results of the App's checks.
+type checks struct{ probes *deferredHandler }
+
+// Examine runs all checks. It returns nothing before the App has started.
+func (c checks) Examine(ctx context.Context) (results []readiness.Result) {
+	if h := c.probes.handler.Load(); h != nil {
+		results, _ = (*h).(readiness.Handler).Monitor.Examine(ctx)
+	}
+	return results
 }
 
 // withProbes returns next with the routes that a load balancer needs in front of it.

@@ -21,7 +21,8 @@ type Status struct {
 	Jobs     bool `json:"jobs"`
 }
 
-// Verdict is the worst problem of any node with its remedy, or the number of healthy nodes.
+// Verdict is the worst problem of any node with its remedy, or the number of healthy nodes. A
+// database that is unreachable comes before all other problems.
 type Verdict struct {
 	Level string `json:"level"`
 	Text  string `json:"text"`
@@ -46,6 +47,8 @@ type NodeStatus struct {
 	Draining    bool              `json:"draining"`
 	Tags        map[string]string `json:"tags,omitempty"`
 	Worker      bool              `json:"worker,omitempty"` // it takes no requests from clients
+	// Outage reports that the member's problems probably follow from a database that is unreachable.
+	Outage bool `json:"outage,omitempty"`
 
 	// The member reports these itself. If it does not respond, they are empty and Error says why.
 	Cards    []CardStatus `json:"cards"`
@@ -89,6 +92,7 @@ type CardStatus struct {
 	Level  string `json:"level"`
 	Error  string `json:"error,omitempty"`
 	Remedy string `json:"remedy,omitempty"`
+	Outage bool   `json:"outage,omitempty"` // its check cannot reach the database
 	// Stats is the result of Card.Stats. Field names are in snake case, and a duration is a number
 	// of seconds whose name ends in "_seconds".
 	Stats   json.RawMessage `json:"stats"`

@@ -55,6 +55,7 @@ func (h *Handler) localCards(ctx context.Context) (cards []CardStatus, ready boo
 			out.Level, out.Error, out.Remedy = classify(err)
 			out.Error = redact.text(out.Error)
 			out.Remedy = redact.text(out.Remedy)
+			out.Outage = health.IsOutage(err)
 		}
 		for _, a := range c.Actions {
 			out.Actions = append(out.Actions, ActionInfo{a.Name, a.Every, a.Ask})
@@ -74,11 +75,7 @@ func (c CardStatus) line() string { return readiness.Result{Name: c.Name}.Line(c
 
 // classify returns the level, message and remedy of an error from a Check.
 func classify(err error) (level, text, remedy string) {
-	level = "red"
-	if health.IsWarning(err) || health.IsStarting(err) {
-		level = "amber"
-	}
-	return level, err.Error(), health.Remedy(err)
+	return health.Level(err), err.Error(), health.Remedy(err)
 }
 
 func (h *Handler) handleStatus(ctx context.Context, _ string, _ struct{}) (report, error) {
@@ -203,6 +200,9 @@ func (h *Handler) status(ctx context.Context) Status {
 	})
 
 	doc.Verdict = verdictOf(doc.Nodes)
+	if verdict, found := explainByOutage(doc.Nodes); found {
+		doc.Verdict = verdict
+	}
 	if serving.Of(h.cfg.Node).Unlinked() {
 		if doc.Verdict.Level == "green" {
 			doc.Verdict.Text = "This node is healthy"

@@ -169,8 +169,8 @@ func send[T any](ctx context.Context, d *database, op operation[T]) (T, error) {
 		return v, err
 	})
 	if errors.Is(err, context.DeadlineExceeded) && d.table.PoolIsFull() {
-		err = fmt.Errorf("the connection pool is full: call the limiter outside your transactions, "+
-			"or raise MaxOpenConns or pool_max_conns: %w", err)
+		err = fmt.Errorf("%w: call the limiter outside your transactions, "+
+			"or raise MaxOpenConns or pool_max_conns: %w", connbudget.ErrFull, err)
 	}
 	return v, err
 }
@@ -186,7 +186,11 @@ func (d *database) report(err error) {
 
 	d.failures.Add(1)
 	if d.outage.Swap(&outage{err, time.Now()}) == nil {
-		d.log.Warn("ratelimit: the database failed, so this node enforces the limits alone", "error", err)
+		cause := "the database failed"
+		if errors.Is(err, connbudget.ErrFull) || connbudget.IsFrozen(err) {
+			cause = connbudget.ErrFull.Error()
+		}
+		d.log.Warn("ratelimit: "+cause+", so this node enforces the limits alone", "error", err)
 	}
 	select {
 	case d.failed <- struct{}{}:

@@ -10,6 +10,15 @@
 // and caches, so keep the route from the public. A cache of [ha.Cache] has the metrics of cacheprom,
 // and also nines_cache_entries, nines_cache_hits_total, nines_cache_misses_total and
 // nines_cache_load_failures_total.
+//
+// The App adds these. A scrape runs its checks, which takes up to 2.2 s in an outage.
+//
+//   - nines_database_unreachable is 1 while a check cannot reach the database.
+//   - nines_database_pool_full is 1 while the application's pool gives its check no connection.
+//   - nines_check_level is 1 for the level of each check, which is green, amber or red.
+//   - nines_pool_connections, nines_pool_max_connections, nines_pool_waits_total and
+//     nines_pool_wait_seconds_total describe the pools "application" and "background". A router has
+//     metrics of its own instead of the former, and a pgxpool keeps its limit and its waits to itself.
 package haprom
 
 import (
@@ -105,6 +114,10 @@ func collectorOf(part any, labels prometheus.Labels) prometheus.Collector {
 	switch part := part.(type) {
 	case *dbrouter.Router:
 		return dbrouterprom.NewCollector(part, labels)
+	case poolPart:
+		return newPoolCollector(part, labels)
+	case checksPart:
+		return newChecksCollector(part, labels)
 	case *cluster.Node:
 		return clusterprom.NewCollector(part, labels)
 	case clusterprom.ConfigSource:

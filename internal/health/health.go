@@ -39,6 +39,20 @@ func (e *checkError) Unwrap() error  { return e.err }
 func (e *checkError) Remedy() string { return e.remedy }
 func (e *checkError) Warning() bool  { return e.warning }
 
+// Outage marks the error of a check that cannot reach the database. The node's other problems
+// probably follow from that.
+func Outage(err error) error { return outage{err} }
+
+// IsOutage reports whether err is from Outage.
+func IsOutage(err error) bool {
+	_, ok := errors.AsType[outage](err)
+	return ok
+}
+
+type outage struct{ error }
+
+func (e outage) Unwrap() error { return e.error }
+
 // Describe returns an error that has the given text and wraps cause, which may be nil. Unlike
 // fmt.Errorf with %w, it does not repeat the text of cause.
 func Describe(text string, cause error) error { return &described{text, cause} }
@@ -59,6 +73,17 @@ func IsWarning(err error) bool {
 
 // Ready reports whether a node whose check returned err may serve requests.
 func Ready(err error) bool { return err == nil || IsWarning(err) }
+
+// Level returns the color in which an operator sees the result of a check.
+func Level(err error) string {
+	switch {
+	case err == nil:
+		return "green"
+	case IsWarning(err) || IsStarting(err):
+		return "amber"
+	}
+	return "red"
+}
 
 // Remedy returns the remedy of err, or "" if it has none.
 func Remedy(err error) string {

@@ -56,14 +56,30 @@ function chartPanel({ title, view, format, missing, measure }) {
     el("small", {}, values.length > 0 && `peak ${format(Math.max(...values))}`));
 }
 
+/**
+ * Lists the problems of some nodes, the red ones first.
+ * @param {import("./status.js").Member[]} nodes
+ */
+const problemsIn = (nodes) => nodes.flatMap((node) => problemsOf(node).map((p) => {
+  const name = nodeName(node.id);
+  return { ...p, text: p.text.startsWith(`${name} `) ? p.text : `${name}: ${p.text}` };
+})).sort((a, b) => Number(b.level === "red") - Number(a.level === "red"));
+
+function renderProblems() {
+  const symptoms = problemsIn(status.nodes.filter((node) => node.outage));
+  const problems = problemsIn(status.nodes.filter((node) => !node.outage));
+  const outage = symptoms.length === 0 ? [] : [
+    problem(status.verdict),
+    el("details", { "data-key": "symptoms" },
+      el("summary", {}, `Problems that probably follow from it: ${symptoms.length}`), ...symptoms.map(problem)),
+  ];
+  morph($("problems"), [...outage, problems.length > 1 && el("h4", {}, `${problems.length} problems`), ...problems.map(problem)]);
+  $("problems").hidden = symptoms.length + problems.length === 0;
+}
+
 export function renderOverview() {
   renderTopology();
-  const problems = status.nodes.flatMap((node) => problemsOf(node).map((p) => {
-    const name = nodeName(node.id);
-    return { ...p, text: p.text.startsWith(`${name} `) ? p.text : `${name}: ${p.text}` };
-  })).sort((a, b) => Number(b.level === "red") - Number(a.level === "red"));
-  morph($("problems"), [problems.length > 1 && el("h4", {}, `${problems.length} problems`), ...problems.map(problem)]);
-  $("problems").hidden = problems.length === 0;
+  renderProblems();
   morph($("charts"), charts.filter(({ view }) => statsOf(view).length).map(chartPanel));
   const cards = status.allow_actions && status.nodes.find((n) => n.self)?.cards || [];
   morph($("shortcuts"), cards.flatMap(({ name, actions = [] }) =>

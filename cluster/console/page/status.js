@@ -28,6 +28,7 @@
  * @property {number} clock_offset_seconds
  * @property {boolean} draining
  * @property {boolean} [worker]
+ * @property {boolean} [outage] its problems probably follow from a database that is unreachable
  * @property {Record<string, string>} [tags]
  * @property {Card[]} cards
  * @property {{peer: string, up: boolean, rtt_seconds: number, database?: boolean}[]} [links]

@@ -120,3 +120,21 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files", remedy: "raise nofile: limits.conf, LimitNOFILE"}
+  # These need the metrics of package haprom.
+  - name: ha
+    rules:
+      - alert: DatabaseUnreachable
+        expr: max by (job) (nines_database_unreachable) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "a server of {{ $labels.job }} cannot reach the database", remedy: "check that the database runs, and that the servers can reach it; most other alerts follow from this one"}
+      - alert: PoolFull
+        expr: nines_database_pool_full == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} has no free connection to the database", remedy: "look for slow statements and for transactions or rows that are not closed, or raise the pool's limit"}
+      - alert: CallsWaitForConnections
+        expr: rate(nines_pool_wait_seconds_total{pool="application"}[5m]) > 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations: {summary: "calls of {{ $labels.instance }} wait for connections to the database", remedy: "raise the pool's limit as far as the database allows, or look for slow statements"}

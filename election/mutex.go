@@ -40,7 +40,7 @@ type Mutex struct {
 
 	degraded *atomic.Pointer[finding] // nil if all is well
 	attempts health.Progress
-	lines    logqueue.Queue
+	lines    *logqueue.Queue
 	poolSafe atomic.Bool // see requireSafePool
 }
 
@@ -84,7 +84,7 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 		errs = append(errs, fmt.Errorf("election: NewMutex: %s is %v: %s", field, value, remedy))
 	}
 
-	m := &Mutex{db: db, name: name, degraded: new(atomic.Pointer[finding])}
+	m := &Mutex{lines: new(logqueue.Queue), db: db, name: name, degraded: new(atomic.Pointer[finding])}
 	if opts != nil {
 		m.opts = *opts
 	}

@@ -80,6 +80,9 @@ type Info struct {
 
 const listPage = 200
 
+// List reads largeListPage jobs after a page whose jobs have at most smallJobBytes on average.
+const largeListPage, smallJobBytes = 1000, 1 << 10
+
 func infoOf(j store.Job) Info {
 	if j.State == store.Running && j.Cancel {
 		j.Outcome = store.OutCancelRequested
@@ -146,8 +149,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 		if f.Before > 0 {
 			before = f.Before
 		}
-		for n := 0; ; {
-			page := listPage
+		for n, page := 0, listPage; ; {
 			if f.Limit > 0 {
 				page = min(page, f.Limit-n)
 			}
@@ -173,8 +175,22 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 			if len(infos) < page || (f.Limit > 0 && n >= f.Limit) {
 				return
 			}
+			page = nextListPage(infos)
 		}
 	}
+}
+
+// nextListPage returns the size of the page after a full one. Small jobs come in larger pages, which
+// saves round trips.
+func nextListPage(previous []store.Job) int {
+	size := 0
+	for _, j := range previous {
+		size += len(j.Args) + len(j.Output) + len(j.Error) + len(j.Note) + len(j.Metadata)
+	}
+	if size > len(previous)*smallJobBytes {
+		return listPage
+	}
+	return largeListPage
 }
 
 // Count returns the number of jobs that List would yield, without fetching them. The database may

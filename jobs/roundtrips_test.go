@@ -2,6 +2,7 @@ package jobs_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,6 +37,37 @@ func TestEnqueueTakesOneRoundTripWithPgx(t *testing.T) {
 	onEngines(t, []string{"pgx"}, func(t *testing.T, b *testbed) {
 		r, count := b.meteredRunner()
 		require.EqualValues(t, 1, count(func() { b.put(r, "", nil) }))
+	})
+}
+
+func TestEnqueueManyTakesOneRoundTripWithPgx(t *testing.T) {
+	onEngines(t, []string{"pgx"}, func(t *testing.T, b *testbed) {
+		r, count := b.meteredRunner()
+		for _, n := range []int{7, 700} {
+			require.EqualValues(t, 1, count(func() {
+				inserted, err := r.EnqueueMany(t.Context(), slices.Repeat([]jobs.Args{note{}}, n), nil)
+				require.NoError(t, err)
+				require.Equal(t, n, inserted)
+			}), n)
+		}
+	})
+}
+
+func TestListYieldsEachJobOnceAcrossPagesThatGrow(t *testing.T) {
+	forEach(t, func(t *testing.T, b *testbed) {
+		r := b.runner(nil)
+		_, err := r.EnqueueMany(t.Context(), slices.Repeat([]jobs.Args{note{}}, 1300), nil)
+		require.NoError(t, err)
+
+		for limit, want := range map[int]int{0: 1300, 200: 200, 201: 201, 1200: 1200, 1201: 1201} {
+			var ids []int64
+			for info, err := range r.List(t.Context(), jobs.Filter{Limit: limit}) {
+				require.NoError(t, err)
+				ids = append(ids, -info.ID)
+			}
+			require.True(t, slices.IsSorted(ids))
+			require.Len(t, slices.Compact(ids), want)
+		}
 	})
 }
 

@@ -67,12 +67,12 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 func (d *driver) ListAfter(
 	ctx context.Context, prefix, delimiter, after string,
 ) iter.Seq2[filestore.Object, error] {
-	const pageSize = 256
+	const firstPage, laterPage = 256, 2048
 	// beyond follows all names that start with a prefix.
 	beyond := func(prefix string) string { return prefix + strings.Repeat("\xff", filestore.MaxKey) }
 
 	return func(yield func(filestore.Object, error) bool) {
-		for from := max(prefix, after+"\x00"); ; {
+		for from, pageSize := max(prefix, after+"\x00"), firstPage; ; {
 			page, err := query(ctx, d.db, scanRow,
 				selectRows+`NULL FROM nines_files WHERE name>=? AND name<=? ORDER BY name LIMIT ?`,
 				[]byte(from), []byte(beyond(prefix)), pageSize)
@@ -99,6 +99,9 @@ func (d *driver) ListAfter(
 
 			if len(page) < pageSize {
 				return
+			}
+			if delimiter == "" { // Otherwise most of a page may lie in one folder.
+				pageSize = laterPage
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // arrays, which cost it far less than rows of arguments.
 const maxTuples, minArray, maxArray = 500, 20, 5000
 
-// InsertMany inserts runs of jobs that differ only in Kind, Args and UniqueKey, in one transaction.
+// InsertMany inserts runs of jobs that differ only in Kind, Args and UniqueKey, all or none.
 // If wantIDs is set, as it must be with keys, it returns their IDs and the indexes of duplicates.
 func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
 	wantIDs = wantIDs || slices.ContainsFunc(runs, func(run []NewJob) bool { return run[0].Batch != 0 })
@@ -49,11 +49,36 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 		return tx.Dependencies().insertEdges(ctx, `nines_job_edges`, members)
 	}
 
+	if _, own := s.on.(beginner); own && s.fitsOneStatement(runs, wantIDs) {
+		for {
+			tries = 0
+			if err := s.Once(ctx, insert); !s.deadlock(err) {
+				return ids, duplicates, err
+			}
+		}
+	}
+
 	err = s.acrossSwitchover(ctx, func() error {
 		tries = 0
 		return s.inTxUntilNoDeadlock(ctx, insert)
 	})
 	return ids, duplicates, err
+}
+
+// fitsOneStatement reports whether InsertMany sends a single statement, which needs no transaction.
+func (s Inserts) fitsOneStatement(runs [][]NewJob, wantIDs bool) bool {
+	run := runs[0]
+	j := &run[0]
+	if len(runs) > 1 || j.UniqueKey != "" || j.Batch != 0 || j.After != nil || (wantIDs && s.d == dialect.MySQL) {
+		return false
+	}
+
+	options := s.options(j)
+	size := len(run) * options.size()
+	for i := range run {
+		size += run[i].size()
+	}
+	return size <= maxStatementBytes && (len(run) <= maxTuples || (s.d == dialect.Postgres && len(run) <= maxArray))
 }
 
 // bulkWriter inserts jobs in order, and lets those that set the same columns share a statement.

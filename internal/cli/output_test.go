@@ -15,6 +15,13 @@ func TestTableKeepsEachRowOnOneLine(t *testing.T) {
 	require.Equal(t, "NAME   REASON                  N\nnode1  first; second part [2J  1\n", out.String())
 }
 
+func TestSymptomsOfAnOutageAreOnlyCounted(t *testing.T) {
+	n := console.NodeStatus{Cards: []console.CardStatus{{Name: "jobs", Level: "red", Error: "refused"}, {Name: "files", Level: "amber", Error: "refused"}}}
+	require.Equal(t, "jobs: refused; files: refused", reasonOf(n))
+	n.Outage = true
+	require.Equal(t, "the database is unreachable; -json lists the problems that follow (2)", reasonOf(n))
+}
+
 func TestNodesOnATerminal(t *testing.T) {
 	p := Program{interactive: true}
 	rows := p.nodeRows(console.Status{Nodes: []console.NodeStatus{

@@ -9,8 +9,10 @@ import (
 	"github.com/nines-go/nines/internal/expiring"
 )
 
-// renameOnPostgres is the transaction of Rename as one statement. $1 is the old name.
-const renameOnPostgres = `WITH gone AS (DELETE FROM nines_files WHERE name=$1 RETURNING *),
+// renameOnPostgres is the transaction of Rename as one statement. $1 is the old name. It does nothing
+// if the file is replaced after it has begun, because it might not see the new version's row.
+const renameOnPostgres = `WITH gone AS (DELETE FROM nines_files
+		WHERE name=$1 AND version=(SELECT version FROM nines_files WHERE name=$1) RETURNING *),
 	named AS (UPDATE nines_file_versions SET name=$2 WHERE version=(SELECT version FROM gone))
 	INSERT INTO nines_files (name,version,size,sha256,modified_us,attributes,content)
 	SELECT $2,version,size,sha256,{now},attributes,content FROM gone` + onConflictReplace
@@ -28,26 +30,30 @@ func (d *driver) Rename(ctx context.Context, from, to string) error {
 		moved, err := d.db.decide(ctx, func(ctx context.Context, q expiring.Querier) (bool, error) {
 			return d.db.affects(ctx, q, renameOnPostgres, []byte(from), []byte(to))
 		})
-		if err == nil && !moved {
-			return fs.ErrNotExist
+		if err != nil || moved {
+			return err
 		}
-		return err
 	}
 
-	_, err := d.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
-		return true, d.db.Transact(ctx, func(q expiring.Querier) error {
-			return d.renameInTx(ctx, q, []byte(from), []byte(to))
+	// On MySQL, deleting a missing row locks a gap, and moves to neighboring names would deadlock.
+	for _, replace := range []bool{d.db.Dialect != dialect.MySQL, true} {
+		_, err := d.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
+			return true, d.db.Transact(ctx, func(q expiring.Querier) error {
+				return d.renameInTx(ctx, q, []byte(from), []byte(to), replace)
+			})
 		})
-	})
-	if dialect.Is(err, dialect.Duplicate) { // Another writer has just created to.
-		return errors.ErrUnsupported
+		if !dialect.Is(err, dialect.Duplicate) {
+			return err
+		}
 	}
-	return err
+	return errors.ErrUnsupported // Another writer has just created to again.
 }
 
-func (d *driver) renameInTx(ctx context.Context, q expiring.Querier, from, to []byte) error {
-	if _, err := d.db.affects(ctx, q, `DELETE FROM nines_files WHERE name=?`, to); err != nil {
-		return err
+func (d *driver) renameInTx(ctx context.Context, q expiring.Querier, from, to []byte, replace bool) error {
+	if replace {
+		if _, err := d.db.affects(ctx, q, `DELETE FROM nines_files WHERE name=?`, to); err != nil {
+			return err
+		}
 	}
 
 	moved, err := d.db.affects(ctx, q, `UPDATE nines_files SET name=?,modified_us={now} WHERE name=?`, to, from)

@@ -1,6 +1,7 @@
 package connbudget
 
 import (
+	"io"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,4 +26,16 @@ func TestOnlyPlainArgumentsBecomeLiterals(t *testing.T) {
 	c.pool.Literals = false
 	text, _ = c.withLiterals(query, []any{"a", "b"})
 	require.Equal(t, query, text)
+}
+
+func TestRepeatedPlaceholderKeepsItsArgument(t *testing.T) {
+	c := &Conn{pool: Pool{Dialect: dialect.Postgres, Literals: true}, socket: io.NopCloser(nil)}
+	for query, want := range map[string]string{
+		`SELECT $1, $2`:     `SELECT '$2', 7`,
+		`SELECT $2, $1`:     `SELECT $2, $1`,
+		`SELECT $1, $2, $1`: `SELECT $1, $2, $1`,
+	} {
+		text, _ := c.withLiterals(query, []any{"$2", int64(7)})
+		require.Equal(t, want, text)
+	}
 }

@@ -274,6 +274,9 @@ func (r *historyReader) firstPage(ctx context.Context, w wire.Window) (page Hist
 	if err != nil {
 		return page, nil, err
 	}
+	if len(a.Records) < w.Limit { // The position was read later, so it may be beyond a complete page.
+		end = cursor.Position{}
+	}
 	page, envelopes = r.pageOf(a, w, end.Offset)
 	return page, envelopes, nil
 }

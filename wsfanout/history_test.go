@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
@@ -233,6 +234,24 @@ func TestFirstPageOfHistoryTakesOneRequestToTheLeader(t *testing.T) {
 				require.Equal(t, want == "a b", page.More)
 				require.LessOrEqual(t, time.Since(began), 4*hop, "to the leader, to its replica, and back")
 			}
+		}
+	})
+}
+
+func TestMessageDuringHistoryDoesNotSetMoreBelowTheLimit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startSlowGroup(t, 3)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for i := range 100 {
+			wg.Go(func() {
+				time.Sleep(time.Duration(i) * hop / 3)
+				hub := g.hubs[i%3]
+				wg.Go(func() { _, _ = hub.Publish(t.Context(), "room", []byte("1"), nil) })
+				page, err := hub.History(t.Context(), "room", &wsfanout.HistoryOptions{Limit: 1000})
+				assert.NoError(t, err)
+				assert.False(t, page.More, "after %d messages", len(page.Messages))
+			})
 		}
 	})
 }

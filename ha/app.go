@@ -100,6 +100,8 @@ type App struct {
 	source     *source      // nil unless the App comes from Connect
 	closePools func() error // nil if the program has opened all pools
 
+	unshareLedger func() // the program's pool can outlive the App, and its tables
+
 	migrateTTL time.Duration
 	listens    bool   // the links have a listener, which connects outside the pools
 	isolation  string // the default level of the application's pool
@@ -178,8 +180,9 @@ func (a *App) open(ctx context.Context, db any, name string, o Options) error {
 		return err
 	}
 
-	migrate.ShareLedger(a.db, connbudget.BackgroundOf(a.db))
+	a.unshareLedger = migrate.ShareLedger(a.db, connbudget.BackgroundOf(a.db))
 	if err := a.createNode(ctx, name, o); err != nil {
+		a.unshareLedger()
 		return err
 	}
 	a.parts = []any{a.node, a.values}

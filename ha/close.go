@@ -47,6 +47,7 @@ func (a *App) Close() error {
 // endUse records that the parts no longer need the pools.
 func (a *App) endUse() error {
 	a.flushLogs()
+	a.unshareLedger()
 
 	a.mu.Lock()
 	a.inUse = false

@@ -48,6 +48,21 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
+// A program's tests may share one pool, and empty its database between them.
+func TestPartCreatesItsTablesAgainAfterAnAppOfItsPoolHasEnded(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	ctx, pool := timing.Context(t), newPool(t, driver, dsn)
+	db := must(nines.WrapDB(ctx, pool))
+	require.NoError(t, must(jobs.New(jobs.Config{DB: db})).Migrate(ctx))
+	require.NoError(t, must(ha.Open(ctx, pool, "test", nil)).Close())
+
+	must(pool.ExecContext(ctx, `DROP SCHEMA public CASCADE; CREATE SCHEMA public`))
+	runner := must(jobs.New(jobs.Config{DB: db}))
+	require.NoError(t, runner.Migrate(ctx))
+	require.Zero(t, must(runner.Count(ctx, jobs.Filter{})))
+}
+
 func TestServerSettings(t *testing.T) {
 	for name, start := range lab.MySQLClusters() {
 		t.Run(name, func(t *testing.T) {

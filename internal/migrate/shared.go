@@ -32,14 +32,22 @@ var sharedLedgers sync.Map
 
 // ShareLedger lets the built-in schemas that are soon applied through some pools share one reading of
 // the ledger. The pools must reach the same tables. The reading serves only for a schema that it
-// shows as complete.
-func ShareLedger(pools ...connbudget.DB) {
+// shows as complete, and only until stop is called or sharedFor has passed.
+func ShareLedger(pools ...connbudget.DB) (stop func()) {
 	shared := new(atomic.Pointer[reading])
-	for _, pool := range pools {
-		key := connbudget.Key(pool)
-		sharedLedgers.Store(key, shared)
-		time.AfterFunc(sharedFor, func() { sharedLedgers.CompareAndDelete(key, shared) })
+	keys := make([]any, len(pools))
+	for i, pool := range pools {
+		keys[i] = connbudget.Key(pool)
+		sharedLedgers.Store(keys[i], shared)
 	}
+
+	stop = func() {
+		for _, key := range keys {
+			sharedLedgers.CompareAndDelete(key, shared)
+		}
+	}
+	time.AfterFunc(sharedFor, stop)
+	return stop
 }
 
 // sharedLedger returns the place for the shared reading of db, or nil.

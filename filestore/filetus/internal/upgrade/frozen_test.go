@@ -1,10 +1,13 @@
 package upgrade_test
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,7 +27,28 @@ func TestFrozenUploads(t *testing.T) {
 }
 
 func TestFrozenRejections(t *testing.T) {
-	eachFrozen(t, "rejections", beginRejections, requireRejections)
+	eachFrozen(t, "rejections", beginRejections, func(t *testing.T, store *filestore.Store, urls map[string]string) {
+		moveClaim(t, store, "done/undecided")
+		requireRejections(t, store, urls)
+	})
+}
+
+// moveClaim gives the only claim the name that a release would have chosen for the loaded file. The
+// name is a hash of the file's version and time, which loading has changed.
+func moveClaim(t *testing.T, store *filestore.Store, key string) {
+	var claims []string
+	for o, err := range store.List(t.Context(), "tus/", "") {
+		require.NoError(t, err)
+		if strings.HasSuffix(o.Key, ".claim") {
+			claims = append(claims, o.Key)
+		}
+	}
+	require.Len(t, claims, 1)
+
+	o, err := store.Stat(t.Context(), key)
+	require.NoError(t, err)
+	stamp := sha256.Sum256(fmt.Appendf(nil, "%q %q %d", o.Key, o.Version, o.Modified.Unix()))
+	require.NoError(t, store.Move(t.Context(), claims[0], fmt.Sprintf("tus/%x.claim", stamp)))
 }
 
 // Release 0.1.0 made no claim on a file that it had stored. A rejection still withdraws the file.

@@ -3,7 +3,6 @@ package nines
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
@@ -22,18 +21,19 @@ type response struct {
 	ctx        context.Context
 	draining   *atomic.Bool
 	method     string
-	chunked    bool // the protocol marks the end of a response, as HTTP/1.0 does not
+	plain      *net.TCPConn // its connection, only if the protocol is HTTP/1.0; see reset
 	classifier inflight.Classifier
 
 	mu        sync.Mutex
 	started   bool // the header has been written
-	stream    bool // it has been flushed, or is an event stream
+	finite    bool // it has a Content-Length
+	stream    bool // it is not finite, and has been flushed or is an event stream
 	released  bool // the handler has returned or taken over the connection
 	truncated bool // it was cut or aborted
 }
 
 func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, draining *atomic.Bool) *response {
-	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method, chunked: r.ProtoAtLeast(1, 1)}
+	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method}
 	var kind inflight.Kind
 	res.classifier, kind = inflight.Classify(r)
 	res.stream = kind != inflight.Ordinary
@@ -69,10 +69,18 @@ func (w *response) watch(grace time.Duration, cutoff time.Time, interrupt, cance
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stream && !w.released {
-		w.truncated = true
+		w.breakLocked() // The handler may be blocked by a client that does not read.
 		cancel()
-		inflight.FailWrites(w.ResponseWriter) // The handler may be blocked by a client that does not read.
 	}
+}
+
+// breakLocked makes the response fail for its client.
+func (w *response) breakLocked() {
+	w.truncated = true
+	if w.plain != nil {
+		reset(w.plain)
+	}
+	inflight.FailWrites(w.ResponseWriter)
 }
 
 // release stops watch from touching the request.
@@ -87,32 +95,10 @@ func (w *response) finish() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.startLocked()
-	if !w.truncated {
-		return
+	if w.truncated {
+		// The response may have been a download, which must not look complete.
+		panic(http.ErrAbortHandler)
 	}
-
-	// The response may have been a download, which must not look complete.
-	if !w.chunked {
-		reset(w.ResponseWriter)
-	}
-	panic(http.ErrAbortHandler)
-}
-
-// reset ends a TCP connection with an error. An HTTP/1.0 client, such as nginx by default, takes a
-// connection that is closed for the end of the body.
-func reset(w http.ResponseWriter) {
-	conn, _, err := http.NewResponseController(w).Hijack()
-	if err != nil {
-		return
-	}
-
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // If it fails, the connection is already broken.
-	}
-	_ = conn.Close()
 }
 
 // startLocked completes and classifies the header just before it is written.
@@ -128,6 +114,7 @@ func (w *response) startLocked() {
 	}
 	kind, _ := w.classifier.Kinds(header)
 	w.stream = kind != inflight.Ordinary
+	w.finite = header.Get("Content-Length") != ""
 }
 
 // beginWrite precedes each call that sends a part of the response.
@@ -135,7 +122,7 @@ func (w *response) beginWrite(flush bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.startLocked()
-	w.stream = w.stream || flush
+	w.stream = w.stream || (flush && !w.finite)
 }
 
 func (w *response) WriteHeader(status int) {
@@ -154,9 +141,7 @@ func (w *response) WriteHeader(status int) {
 func (w *response) abort() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-
-	w.truncated = true
-	inflight.FailWrites(w.ResponseWriter)
+	w.breakLocked()
 }
 
 func (w *response) Write(p []byte) (int, error) {

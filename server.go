@@ -102,6 +102,7 @@ func serverParts(endpoints []endpoint, others []*part) (parts []*part) {
 		if server := e.server; handlers[server] == nil {
 			handlers[server] = newDrainHandler(server.Handler)
 			server.Handler = handlers[server]
+			handlers[server].conns.observe(server)
 			if server.ReadHeaderTimeout == 0 && server.ReadTimeout == 0 { // ReadTimeout covers the header too
 				server.ReadHeaderTimeout = readHeaderTimeout
 			}
@@ -126,7 +127,10 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 	return &part{
 		name: stepServer,
 		run: func(ctx context.Context) error {
-			context.AfterFunc(ctx, func() { _ = server.Close() })
+			context.AfterFunc(ctx, func() {
+				h.conns.resetInUse()
+				_ = server.Close()
+			})
 
 			// A cluster node may be drained without a shutdown; see drainWith.
 			var watchers sync.WaitGroup
@@ -159,6 +163,7 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 type drainHandler struct {
 	next     http.Handler
 	draining atomic.Bool
+	conns    connSet
 
 	stopping context.Context
 	cancel   context.CancelFunc
@@ -229,6 +234,11 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	res := newResponse(ctx, w, r, &h.draining)
 	defer res.release()
+	if !r.ProtoAtLeast(1, 1) {
+		var done func()
+		res.plain, done = h.conns.use(r)
+		defer done()
+	}
 
 	// Nothing watches the request until the server begins to stop.
 	interrupted, interrupt := context.WithCancelCause(context.Background())

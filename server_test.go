@@ -206,28 +206,61 @@ func TestProgramCanEndItsStreamsAtOnce(t *testing.T) {
 	})
 }
 
-func TestStreamThatIsCutBreaksForAnHTTP10Client(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	ctx, stop := context.WithCancel(t.Context())
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.(http.Flusher).Flush()
-		stop()
-		<-r.Context().Done()
-	})}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer stop()
-	wg.Go(func() {
-		_ = nines.Run(ctx, nines.Config{Server: server, Listener: listener, ShutdownTimeout: 6 * time.Second})
-	})
+func TestResponseThatIsCutBreaksForAnHTTP10Client(t *testing.T) {
+	for name, handler := range map[string]http.HandlerFunc{
+		"silent stream": func(w http.ResponseWriter, r *http.Request) {
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		},
+		"busy stream": func(w http.ResponseWriter, _ *http.Request) {
+			for http.NewResponseController(w).Flush() == nil {
+				w.Write(make([]byte, 8<<10))
+				time.Sleep(10 * time.Millisecond)
+			}
+		},
+		"export": func(w http.ResponseWriter, r *http.Request) {
+			w.Write(make([]byte, 64<<10))
+			<-r.Context().Done()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			listener, err := net.Listen("tcp", "127.0.0.1:0")
+			require.NoError(t, err)
+			ctx, stop := context.WithCancel(t.Context())
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			defer stop()
+			wg.Go(func() {
+				_ = nines.Run(ctx, nines.Config{Server: &http.Server{Handler: handler}, Listener: listener, ShutdownTimeout: 6 * time.Second})
+			})
 
-	conn, err := net.Dial("tcp", listener.Addr().String())
-	require.NoError(t, err)
-	defer conn.Close()
-	fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
-	_, err = io.ReadAll(conn)
-	require.Error(t, err)
+			conn, err := net.Dial("tcp", listener.Addr().String())
+			require.NoError(t, err)
+			defer conn.Close()
+			fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
+			_, err = conn.Read(make([]byte, 1))
+			require.NoError(t, err)
+
+			stop()
+			_, err = io.Copy(io.Discard, conn)
+			require.Error(t, err)
+		})
+	}
+}
+
+func TestFlushedResponseWithALengthHasTheWholeStep(t *testing.T) {
+	serveWith(t, nines.Config{ShutdownTimeout: 3 * time.Second}, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "2")
+		fmt.Fprint(w, "a")
+		w.(http.Flusher).Flush()
+		time.Sleep(2400 * time.Millisecond) // The shutdown begins after 1 s, and the step takes 2 s.
+		fmt.Fprint(w, "b")
+	}, func(t *testing.T, s site) {
+		body, err := s.get(t, siteURL)
+		require.NoError(t, err)
+		require.Equal(t, "ab", body)
+	})
 }
 
 func TestShutdownEndsAnEventStreamThatIsNotRead(t *testing.T) {

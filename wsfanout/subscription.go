@@ -46,6 +46,9 @@ type SubscribeOptions struct {
 	// of only one message of the topic. Together with Cursor, AfterID is an error. So is a text
 	// that cannot be an ID, and that error matches fs.ErrInvalid.
 	//
+	// The message may still wait in the outbox, so an ID that is not retained needs the database, and
+	// fails while that is down. With a FillGap of your own, the message must have been published.
+	//
 	// An ID has a place only in its own topic, so each other topic of SubscribeMany begins with such a
 	// gap. A client that can return Subscription.Cursor instead resumes all of them.
 	AfterID string

@@ -128,22 +128,41 @@ func (s *Subscription) findStart(ctx context.Context, t *subscribedTopic, afterI
 // retained, the cursor has a position that no log has. The subscription then begins with a gap, which
 // FillGap can fill by the ID.
 func (h *Hub) cursorAfter(ctx context.Context, topic, id string) (cursor.Cursor, error) {
+	at, newest, err := h.findRetained(ctx, topic, id, Position{})
+
+	// The message may still wait in the outbox. The retained messages, which follow a fill, would then
+	// be older than it.
+	if flush := h.flusher.Load(); err == nil && at.IsZero() && flush != nil {
+		err = callRecovering(h.log, "the outbox's Topics", func() error { return (*flush)(ctx, topic) })
+		if err == nil {
+			at, _, err = h.findRetained(ctx, topic, id, newest)
+		}
+	}
+
+	if err != nil || at.IsZero() {
+		return cursor.Cursor{Pos: unknownPosition, Last: id}, err
+	}
+	return cursor.Cursor{Pos: at, Seen: []cursor.Position{at}, Last: id}, nil
+}
+
+// findRetained returns the position of the message with an ID, or zero, and that of the newest
+// message. It searches backwards, and stops at the position searched, which may be zero.
+func (h *Hub) findRetained(ctx context.Context, topic, id string, searched Position) (at cursor.Position, newest Position, err error) {
 	for o := (HistoryOptions{Newest: true, Limit: firstSearchPage}); ; o.Limit = searchPage {
+		// A broker may shorten a page that is large, so only an empty one shows the start of the log.
 		page, _, err := h.readHistory(ctx, topic, o)
-		if err != nil {
-			return cursor.Cursor{}, err
+		if err != nil || len(page.Messages) == 0 {
+			return at, newest, err
 		}
 
 		for _, m := range slices.Backward(page.Messages) {
+			newest = cmp.Or(newest, m.Position)
 			if m.ID == id {
-				at, err := parseBound("a message", m.Position)
-				return cursor.Cursor{Pos: at, Seen: []cursor.Position{at}, Last: id}, err
+				at, err = parseBound("a message", m.Position)
+				return at, newest, err
+			} else if m.Position == searched {
+				return at, newest, nil
 			}
-		}
-
-		// A broker may shorten a page that is large, so only an empty one shows the start of the log.
-		if len(page.Messages) == 0 {
-			return cursor.Cursor{Pos: unknownPosition, Last: id}, nil
 		}
 		o.Before = page.Messages[0].Position
 	}

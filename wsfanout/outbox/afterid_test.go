@@ -60,3 +60,37 @@ func TestAfterIDReachesBackIntoTheOutbox(t *testing.T) {
 		})
 	}
 }
+
+// A client can know an ID from the application's table, or from the response to its own request.
+func TestAfterIDOfAMessageThatIsNotRelayedYet(t *testing.T) {
+	t.Parallel()
+	for engine, create := range lab.Databases() {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			db := sqlx.MustOpen(create(t))
+			defer db.Close()
+			n := plain(t, db)
+			n.deliver("room", "a", "b")
+			n.commit("room", "c", "d", "e")
+			require.Equal(t, []string{"e", "f"}, n.eventsAfter("d", "f"))
+		})
+	}
+}
+
+func TestAfterIDNeedsTheDatabaseOnlyForAnIDThatIsNotRetained(t *testing.T) {
+	t.Parallel()
+	db := sqlite(t)
+	n := plain(t, db)
+	n.deliver("room", "a", "b")
+	require.NoError(t, db.Close())
+
+	ctx := timing.Context(t)
+	_, err := n.Hub.Subscribe(ctx, "room", &wsfanout.SubscribeOptions{AfterID: "unknown"})
+	require.ErrorContains(t, err, "database is closed")
+	sub, err := n.Hub.Subscribe(ctx, "room", &wsfanout.SubscribeOptions{AfterID: "a"})
+	require.NoError(t, err)
+	defer sub.Close()
+	e, err := sub.Next(ctx)
+	require.NoError(t, err)
+	require.Equal(t, "b", e.ID)
+}

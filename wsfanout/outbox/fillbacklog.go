@@ -43,6 +43,18 @@ func (o *Outbox) relayForFill(ctx context.Context, gap wsfanout.Gap) error {
 	return errors.Join(newPass(o, []string{gap.Topic}).run(ctx), o.record(ctx))
 }
 
+// relayForSearch relays the topic's pending rows before the hub looks for an ID among its messages.
+// It leaves a backlog that no fill could cover, since the client then gets a gap in any case.
+func (o *Outbox) relayForSearch(ctx context.Context, topic string) error {
+	if o.cfg.Topics != nil && !o.cfg.Topics(topic) {
+		return nil
+	}
+	if err := o.relayForFill(ctx, wsfanout.Gap{Topic: topic}); !errors.Is(err, wsfanout.ErrUnfilled) {
+		return err
+	}
+	return nil
+}
+
 // checkSent refuses a gap whose rows exceed the limits of a fill even without the pending ones.
 func (o *Outbox) checkSent(ctx context.Context, gap wsfanout.Gap) error {
 	last, err := o.table.find(ctx, gap.Topic, gap.After, gap.Position)

@@ -142,6 +142,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 
 	cfg.Hub.SetDefaultFillGap(o.FillGap)
 	archive.AttachPages(cfg.Hub, o.nextPage)
+	archive.AttachFlusher(cfg.Hub, o.relayForSearch)
 	if cfg.History {
 		o.readers = make(chan struct{}, maxHistoryReads)
 		archive.Attach(cfg.Hub, o.history)

@@ -197,12 +197,18 @@ func (p backgroundPool) Check(ctx context.Context) error {
 	before, err := locate(ctx, p.background)
 	if err != nil {
 		err = fmt.Errorf("ha: background pool: %w", err)
-		if errors.Is(err, context.DeadlineExceeded) {
-			// While all commits wait, the parts fill this pool on every node, and chance decides whose
-			// check gets a connection. That must not take a node out of rotation.
+		if !errors.Is(err, context.DeadlineExceeded) {
+			return health.Failure(health.Outage(err), remedy)
+		}
+
+		// While all commits wait, the parts fill this pool on every node, and chance decides whose
+		// check gets a connection. That must not take a node out of rotation.
+		if !connbudget.LacksRoom(p.program) {
 			return health.Warning(err, remedy)
 		}
-		return health.Failure(health.Outage(err), remedy)
+		// A host that is lost refuses nothing, so neither check gets as far as the database.
+		return health.Warning(health.Outage(fmt.Errorf("both pools wait for the database: %w", err)),
+			"check that the database runs and completes its commits, and that this host can reach it")
 	}
 
 	// The application's pool has its own check.

@@ -69,5 +69,5 @@ func checkMetrics(t *prom.Table, results []readiness.Result) {
 	}
 
 	t.Gauge("database_unreachable", "1 while a check cannot reach the database.", prom.Bool(unreachable))
-	t.Gauge("database_pool_full", "1 while the application's pool gives its check no connection.", prom.Bool(full))
+	t.Gauge("database_pool_full", "1 while the application's pool is full although the database responds.", prom.Bool(full && !unreachable))
 }

@@ -14,7 +14,8 @@
 // The App adds these. A scrape runs its checks, which takes up to 2.2 s in an outage.
 //
 //   - nines_database_unreachable is 1 while a check cannot reach the database.
-//   - nines_database_pool_full is 1 while the application's pool gives its check no connection.
+//   - nines_database_pool_full is 1 while the application's pool gives its check no connection,
+//     unless that follows from a database that is unreachable.
 //   - nines_check_level is 1 for the level of each check, which is green, amber or red.
 //   - nines_pool_connections, nines_pool_max_connections, nines_pool_waits_total and
 //     nines_pool_wait_seconds_total describe the pools "application" and "background". A router has

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
@@ -109,6 +110,20 @@ func TestAnOperatorSeesOneCause(t *testing.T) {
 	for _, conn := range taken {
 		conn.Close()
 	}
+	scrapeWith(green)
+
+	// A host that is lost refuses nothing, so the calls that wait for it fill the pool.
+	servers.Pause(0)
+	var calls sync.WaitGroup
+	for range 20 {
+		calls.Go(func() { app.DB().ExecContext(ctx, "SELECT 1") })
+	}
+	silent := scrapeWith(red, `nines_pool_connections{pool="application",state="in_use"} 10`, "nines_database_unreachable 1")
+	doc = status()
+	servers.Resume(0)
+	calls.Wait()
+	require.Equal(t, []string{"DatabaseUnreachable"}, firing(t, silent))
+	require.True(t, strings.HasPrefix(doc.Verdict.Text, "The database is unreachable: "), doc.Verdict.Text)
 	scrapeWith(green)
 
 	servers.Kill(0)

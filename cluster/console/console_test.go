@@ -19,6 +19,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -314,4 +315,20 @@ func TestEventsStreamEndsWithDrain(t *testing.T) {
 	defer cancel()
 	require.NoError(t, n.Drain(ctx))
 	require.NoError(t, s.Config.Shutdown(ctx))
+}
+
+// A program can run its node apart from the server, and then it does not drain first.
+func TestEventsStreamEndsWhenItsServerDrains(t *testing.T) {
+	t.Parallel()
+	s := serve(t, console.Config{Node: single(t)})
+	var draining atomic.Bool
+	draining.Store(true)
+
+	ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
+	defer cancel()
+	r := httptest.NewRequestWithContext(inflight.WithInterrupt(ctx, t.Context(), &draining), "GET", s.URL+"/ha/events", nil)
+	w := httptest.NewRecorder()
+	s.Config.Handler.ServeHTTP(w, r)
+	require.NoError(t, ctx.Err())
+	require.Contains(t, w.Body.String(), "data: ")
 }

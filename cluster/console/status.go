@@ -13,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/internal/readiness"
 	"github.com/nines-go/nines/internal/serving"
 )
@@ -321,7 +322,7 @@ func (h *Handler) serveEvents(w http.ResponseWriter, r *http.Request) {
 		}
 
 		// End the stream, so that the server can shut down. The browser reconnects to another node.
-		if h.cfg.Node.Self().Draining {
+		if h.cfg.Node.Self().Draining || inflight.Draining(r.Context()) {
 			return
 		}
 		select {

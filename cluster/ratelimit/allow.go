@@ -21,7 +21,8 @@ type Limit struct {
 	// The default is 1. A call is refused unless its whole cost fits.
 	Cost int
 	// Burst makes the limit a token bucket, as in golang.org/x/time/rate. The bucket holds Burst
-	// tokens, is full at first, and gains Max tokens per Interval at an even pace.
+	// tokens, is full at first, and gains Max tokens per Interval at an even pace. The time for one
+	// token is rounded up to a nanosecond, so count bytes in larger units above a million a second.
 	Burst int
 }
 

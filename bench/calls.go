@@ -89,7 +89,8 @@ type call struct {
 type callMeter struct {
 	*callRig
 	*bench
-	idle span
+	idle   span
+	topics int
 }
 
 func callRows(b *bench) ([]row, error) {

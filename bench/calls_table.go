@@ -213,7 +213,17 @@ func (m *callMeter) stateCalls() []call {
 	})
 }
 
-// hubCalls take a new topic for each sample, so that each node leads some.
+// newTopic returns an unused topic. Its leader decides the number of hops, so the nodes take turns.
+func (m *callMeter) newTopic() (topic string) {
+	m.topics++
+	leader := m.nodes[m.topics%len(m.nodes)].Node().ID()
+	got(0, await("a topic of "+leader, 0, func() (bool, error) {
+		topic = m.newName()
+		return m.here().hub.Home(topic) == leader, nil
+	}))
+	return topic
+}
+
 func (m *callMeter) hubCalls() []call {
 	ctx := m.ctx
 	message := func(n int) []byte { return []byte(`"` + randomText(n) + `"`) }
@@ -235,7 +245,7 @@ func (m *callMeter) hubCalls() []call {
 	}
 	deliver := func(quiet time.Duration) func(input, func(func())) {
 		return func(in input, timed func(func())) {
-			topic, data := m.newName(), message(max(in.bytes, 100))
+			topic, data := m.newTopic(), message(max(in.bytes, 100))
 			sub := subscribe(topic, nil)
 			defer sub.Close()
 			time.Sleep(quiet + mathrand.N(quiet/4))
@@ -253,10 +263,10 @@ func (m *callMeter) hubCalls() []call {
 		{name: "hub.deliver", title: "Deliver a message to another node", inputs: m.texts(), floor: floor{hops: 1}, run: deliver(callPause / 2)},
 		{name: "hub.quiet", title: "The same after a quiet second", floor: floor{hops: 1}, run: deliver(time.Second)},
 		{name: "hub.subscribe", title: "`Subscribe`", floor: floor{reads: 1}, run: func(_ input, timed func(func())) {
-			timed(func() { subscribe(m.newName(), nil).Close() })
+			timed(func() { subscribe(m.newTopic(), nil).Close() })
 		}},
 		{name: "hub.resume", title: "Resume after missed messages", inputs: m.page(), floor: floor{reads: 1}, run: func(in input, timed func(func())) {
-			topic := m.newName()
+			topic := m.newTopic()
 			var cursor string
 			m.nearby(func() {
 				sub := got(m.here().hub.Subscribe(ctx, topic, nil))
@@ -271,18 +281,18 @@ func (m *callMeter) hubCalls() []call {
 			})
 		}},
 		{name: "hub.history", title: "`History` of messages", inputs: m.page(), floor: floor{reads: 1}, run: func(in input, timed func(func())) {
-			topic := m.newName()
+			topic := m.newTopic()
 			m.nearby(func() { publish(topic, in.items) })
 			timed(func() { expect("the history", len(got(m.here().hub.History(ctx, topic, nil)).Messages), in.items) })
 		}},
 		{name: "hub.presence", title: "`Presence`", floor: floor{reads: 1}, run: func(_ input, timed func(func())) {
-			topic := m.newName()
+			topic := m.newTopic()
 			sub := subscribe(topic, &wsfanout.SubscribeOptions{Identity: wsfanout.Identity{User: "ada"}, AsConn: true})
 			defer sub.Close()
 			timed(func() { expect("the number of users", len(got(m.here().hub.Presence(ctx, topic))), 1) })
 		}},
 		{name: "outbox", title: "The outbox, from commit to delivery", inputs: m.texts(), floor: floor{hops: 1}, run: func(in input, timed func(func())) {
-			topic := m.newName()
+			topic := m.newTopic()
 			sub := subscribe(topic, nil)
 			defer sub.Close()
 			tx := m.begin()

@@ -114,6 +114,10 @@ func callRows(b *bench) ([]row, error) {
 func (m *callMeter) measure(c call) {
 	if len(m.nodes) != c.nodes || m.idle.took == 0 {
 		m.nearby(func() { m.resize(c.nodes) })
+		if c.nodes > 1 {
+			time.Sleep(haSettle)
+			m.settle()
+		}
 		m.rest()
 	}
 
@@ -127,12 +131,8 @@ func (m *callMeter) measure(c call) {
 	m.measureInput(c, c.inputs[1], row{Name: name + ".large", Title: title})
 }
 
-// rest lets the nodes settle, and records what they send while they are idle.
+// rest records what the nodes send while they are idle.
 func (m *callMeter) rest() {
-	if len(m.nodes) > 1 {
-		time.Sleep(haSettle)
-		m.settle()
-	}
 	m.idle = m.during(func() { time.Sleep(4 * m.length) })
 }
 
@@ -144,7 +144,10 @@ func (m *callMeter) measureInput(c call, in input, r row) {
 		return
 	}
 
+	floors := m.timeFloor(c.floor, in)
 	samples := m.sample(c, in)
+	floors = append(floors, m.timeFloor(c.floor, in)...)
+
 	var statements float64
 	for _, s := range samples {
 		statements += s.beyond(m.idle, "") / float64(len(samples))
@@ -154,7 +157,7 @@ func (m *callMeter) measureInput(c call, in input, r row) {
 
 	r.Unit = "ms"
 	r.Ours = middle.took.Seconds() * 1000
-	r.Limit = m.floorMillis(c.floor, in)
+	r.Limit = median(floors)
 	m.report(r.atMost(2, r.Limit, "the floor"), row{Name: r.Name + ".statements", Unit: "statements", Ours: statements})
 }
 
@@ -186,8 +189,8 @@ func (m *callMeter) trace(name string, s span) {
 	}
 }
 
-// floorMillis returns the median time of a floor's statements.
-func (m *callMeter) floorMillis(f floor, in input) float64 {
+// timeFloor runs a floor's statements several times, and returns the milliseconds of each.
+func (m *callMeter) timeFloor(f floor, in input) []float64 {
 	write := fmt.Sprint(`UPDATE bare SET n=n+1 WHERE id BETWEEN 1 AND `, max(in.items, 1))
 	read := fmt.Sprint(`SELECT id, n FROM bare WHERE id BETWEEN 1 AND `, max(in.items, 1))
 	var args []any
@@ -217,7 +220,7 @@ func (m *callMeter) floorMillis(f floor, in input) float64 {
 		f.writes += f.hops
 	}
 
-	times := make([]float64, m.rounds+2)
+	times := make([]float64, m.rounds)
 	for i := range times {
 		began := time.Now()
 		for range f.writes {
@@ -231,7 +234,7 @@ func (m *callMeter) floorMillis(f floor, in input) float64 {
 		}
 		times[i] = time.Since(began).Seconds() * 1000
 	}
-	return median(times)
+	return times
 }
 
 // idleRows counts what nodes cost after a quiet time. The drivers share that wait, and each has a

@@ -405,6 +405,7 @@ func (m *callMeter) jobCalls() []call {
 	}
 	// series enqueues n jobs. It takes many to tell their statements from those of the nodes' loops.
 	series := func(n int, pause time.Duration, opts *jobs.EnqueueOptions) span {
+		m.rest() // The loops' work has changed since the nodes started.
 		s := m.during(func() {
 			for range n {
 				enqueue(errand{}, opts)

@@ -117,6 +117,7 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		}
 
 		var id int64
+		began := time.Now()
 		r.enqueuing.Track(func() error {
 			id, err = s.Inserts().Insert(ctx, row)
 			if errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) || errors.Is(err, store.ErrOtherOrder) {
@@ -126,7 +127,7 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		})
 
 		if err == nil {
-			if !r.announcer.follow(id, row, s != r.store) {
+			if !r.announcer.follow(id, row, s != r.store, time.Since(began)) {
 				r.enqueued(ctx, s, []store.NewJob{row})
 			}
 		} else if !errors.Is(err, ErrDuplicate) {

@@ -82,3 +82,6 @@ func (r *Runner) ReadStats(ctx context.Context) error { return r.stats.readSnaps
 
 // SetTurns replaces the pacer's measurements with fn.
 func (r *Runner) SetTurns(fn func() cpulag.Turn) { r.measureDelay = fn }
+
+// HeadStartAfter is headStartAfter.
+var HeadStartAfter = headStartAfter

@@ -17,6 +17,10 @@ const (
 	announcers = 4
 	// headStart is how long the other nodes are left asleep while this one claims a job.
 	headStart = 25 * time.Millisecond
+	// Far from the database, a claim takes longer: on MySQL, as long as about insertsPerClaim inserts.
+	// The head start then grows, up to maxHeadStart.
+	insertsPerClaim = 5
+	maxHeadStart    = 300 * time.Millisecond
 	// promptCommit is the time by which a transaction that ends with its job has usually committed.
 	promptCommit = time.Millisecond
 )
@@ -36,12 +40,13 @@ type announcer struct {
 type newJob struct {
 	id          int64
 	kind, queue string
-	inTx        bool // it is in the caller's transaction
+	inTx        bool          // it is in the caller's transaction
+	took        time.Duration // for its insert
 }
 
 // follow takes on the announcement of a new job, and reports whether it has. It does so only for a
 // job that waits for nothing and has no tenant. Otherwise the caller must wake the nodes.
-func (a *announcer) follow(id int64, j store.NewJob, inTx bool) bool {
+func (a *announcer) follow(id int64, j store.NewJob, inTx bool, took time.Duration) bool {
 	mayWait := j.After != nil || j.RunUS != 0 || j.Replace || j.OpensBatch
 	hasKeyOrTenant := j.OrderKey+j.LimitKey+j.Tenant != ""
 	if mayWait || hasKeyOrTenant || a.store.Restricted() {
@@ -54,7 +59,7 @@ func (a *announcer) follow(id int64, j store.NewJob, inTx bool) bool {
 	}
 
 	select {
-	case a.jobs <- newJob{id, j.Kind, j.Queue, inTx}:
+	case a.jobs <- newJob{id, j.Kind, j.Queue, inTx, took}:
 		return true
 	default:
 	}
@@ -108,7 +113,7 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 		free := a.attempts.freeWorkers(j.queue)
 		a.notifier.wakeLocal(topicWake)
 		if free > 0 {
-			_ = backoff.Sleep(ctx, headStart)
+			_ = backoff.Sleep(ctx, headStartAfter(j.took))
 		}
 	}
 	if !a.isUnclaimed(j.id) {
@@ -120,6 +125,11 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 	if !a.ticker.emptiedSince(committed) || !a.isTaken(ctx, j.id) {
 		a.notifier.broadcast(topicWake)
 	}
+}
+
+// headStartAfter returns the head start at a job whose insert has taken a time.
+func headStartAfter(insert time.Duration) time.Duration {
+	return min(max(headStart, insertsPerClaim*insert), maxHeadStart)
 }
 
 // isTaken reports whether any node is known to have claimed a job.

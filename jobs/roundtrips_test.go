@@ -106,6 +106,12 @@ func TestClaimOfAnEmptyQueueIsOneStatementOnMySQL(t *testing.T) {
 	})
 }
 
+func TestHeadStartFollowsTheDistanceWithinBounds(t *testing.T) {
+	require.Equal(t, 25*time.Millisecond, jobs.HeadStartAfter(time.Millisecond))
+	require.Equal(t, 200*time.Millisecond, jobs.HeadStartAfter(40*time.Millisecond))
+	require.Equal(t, 300*time.Millisecond, jobs.HeadStartAfter(time.Minute), "a stalled node must not keep a job from the others")
+}
+
 func TestOnlyAJobThatIsDueSoonWakesTheNodes(t *testing.T) {
 	t.Parallel()
 	simulatedOnAny(t, func(t *testing.T, b *testbed) {

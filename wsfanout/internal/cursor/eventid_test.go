@@ -69,3 +69,12 @@ func FuzzEventID(f *testing.F) {
 		require.LessOrEqual(t, len(id.String()), cursor.MaxEventID)
 	})
 }
+
+// A browser may have kept such an ID from an earlier release.
+func TestAnyTopicOfAnIDWithoutTheSeparatorMayBeTheServers(t *testing.T) {
+	for text, want := range map[string]bool{"room=1|1.a:2||": true, "room=1|1.a:2||&&": false} {
+		id, err := cursor.ParseEventID(text)
+		require.NoError(t, err)
+		require.Equal(t, want, id.Topics[0].ByServer, text)
+	}
+}

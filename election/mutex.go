@@ -187,6 +187,9 @@ func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 			g, err = m.acquire(ctx, contender, wait)
 			return err
 		})
+		if connbudget.IsFrozen(err) {
+			m.noteAttempt(err)
+		}
 		if wait && connbudget.IsFrozen(err) && connbudget.HasBackground(m.db) {
 			// Programs end at an error of Lock, and an outage can freeze their pool too.
 			ctx = connbudget.WithTask(ctx, "lock")
@@ -253,6 +256,8 @@ func (m *Mutex) try(ctx context.Context, c *lease.Contender, n int) (*lease.Gran
 		m.attempts.End(nil)
 	case g == nil && err == nil: // The row must be observed first, as after a restart of the server.
 		m.attempts.End(context.Canceled) // That is neither a success nor a failure.
+	case err != nil && connbudget.IsFrozen(context.Cause(ctx)): // The caller has not canceled it.
+		m.attempts.End(context.Cause(ctx))
 	default:
 		m.attempts.End(err)
 	}

@@ -145,6 +145,11 @@ func TestEveryCallFailsOnAFrozenPool(t *testing.T) {
 		}
 		all.Go(func() { assert.ErrorContains(t, box.Flush(ctx), "the connection pool is full") })
 		all.Go(func() {
+			mutex := must(app.Mutex("checked", nil))
+			assert.Error(t, errorOf(mutex.TryLock(ctx)))
+			assert.ErrorContains(t, mutex.Check(ctx), "the connection pool is full, and no connection has come free")
+		})
+		all.Go(func() {
 			lock, err := must(app.Mutex("waits", nil)).Lock(ctx)
 			if !connbudget.HasBackground(app.DB()) {
 				assert.True(t, connbudget.IsFrozen(err), "Lock returns %v", err)

@@ -14,6 +14,11 @@ func AwaitMovement(ctx context.Context, db DB) error {
 		return nil
 	}
 
+	// A frozen pool fails the call sooner. The connection that it gets may have gone silent, and the
+	// program's code, which may not need one at all, must not wait for that.
+	ctx, cancel := context.WithTimeout(ctx, (frozenTicks+4)*tick)
+	defer cancel()
+
 	err := Call(ctx, db, func(ctx context.Context) error {
 		conn, err := Take(ctx, db)
 		if err != nil {

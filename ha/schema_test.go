@@ -38,7 +38,7 @@ func askForEveryPart(t *testing.T, app *ha.App) {
 
 func TestSchemaHasEveryMigration(t *testing.T) {
 	require.NoError(t, filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.Name() == "examples" || d.Name() == ".cache" {
+		if err != nil || d.Name() == "examples" || d.Name() == "testdata" || d.Name() == ".cache" {
 			return fs.SkipDir
 		}
 		if dir := filepath.Dir(path); filepath.Base(filepath.Dir(dir)) == "migrations" {

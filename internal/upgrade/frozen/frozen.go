@@ -71,14 +71,14 @@ func Each(t *testing.T, folder string, test func(t *testing.T, a Archive)) {
 	}
 }
 
-// Unpack writes the files of the archive into dir, and returns the time at which they were saved.
-// The files keep their modification times.
+// Unpack writes the files of the archive into dir, and returns the end of the second in which they
+// were saved. The files keep their modification times.
 func (a Archive) Unpack(t testing.TB, dir string) (saved time.Time) {
 	t.Helper()
 	s, err := readArchive(a.path)
 	check(t, err)
 	check(t, s.writeDir(dir))
-	return s.saved
+	return s.saved.Add(time.Second)
 }
 
 // Save adds the files in dir to a folder, as the data of a release. It adds nothing if the release

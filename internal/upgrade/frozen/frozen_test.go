@@ -61,3 +61,14 @@ func TestSaveKeepsOneCopy(t *testing.T) {
 		t.Errorf("the archives are of the releases %v, want %v", kept, want)
 	}
 }
+
+// Shift would move a later time into the future, after the rows that a test then writes.
+func TestUnpackReturnsATimeAfterTheLastWrite(t *testing.T) {
+	t.Chdir(t.TempDir())
+	written := time.Now()
+	Save(t, "empty", release.Tree{Number: 1, Name: "first"}, t.TempDir())
+
+	if saved := list(t, "empty")[0].Unpack(t, t.TempDir()); saved.Before(written) {
+		t.Errorf("Unpack returned %v for data that was written at %v", saved, written)
+	}
+}

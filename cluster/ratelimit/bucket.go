@@ -77,6 +77,7 @@ func (s *statements) drawCall(ctx context.Context, q expiring.Querier, c call) (
 // refundCall returns the tokens of a call, as far as the bucket has not regained them already. left
 // is what remains of the debt that the call has left.
 func (s *statements) refundCall(ctx context.Context, q expiring.Querier, c call, left time.Duration) error {
+	left += time.Millisecond // SQLite's clock counts milliseconds, so it may have advanced less.
 	args := s.refund.args(map[string]any{"name": c.name[:], "price": int64(min(c.price(), left))})
 	_, err := q.ExecContext(ctx, s.refund.sql, args...)
 	return err

@@ -126,3 +126,11 @@ func TestLongAttemptReturnsNoTokenOfAnotherCall(t *testing.T) {
 	}, limit))
 	require.Equal(t, want, fullAt())
 }
+
+func TestSuccessfulAttemptReturnsItsWholeToken(t *testing.T) {
+	t.Parallel()
+	ns := open(t, 1, ratelimit.Config{DB: expiringtest.SQLite(t)})
+	for i := range 300 { // Some follow another within one tick of SQLite's clock.
+		require.True(t, attempt(t, ns[0], succeed, bucket("whole", 1)), "attempt %d", i)
+	}
+}

@@ -103,6 +103,7 @@ func (e *entry) decideBucket(c call, now time.Duration, resets uint64, usable fu
 		return e.drawAlone(c, now)
 	case e.inFlight == nil:
 		e.inFlight = make(chan struct{})
+		e.overlaps = false
 	case c.waitFor(e.debt(now)+time.Duration(e.pending)*c.period()) > 0:
 		return decision{inFlight: e.inFlight}
 	}
@@ -122,11 +123,16 @@ func (e *entry) drawAlone(c call, now time.Duration) decision {
 
 // recordDraw is memory.record for a bucket whose database has responded.
 func (e *entry) recordDraw(c call, g grant, now time.Duration, resets uint64) decision {
-	e.sharedEnd = now + g.left
+	// Concurrent requests return in any order, and the last draw has left the highest debt.
+	end := now + g.left
+	if !e.overlaps || e.resets < resets || end > e.sharedEnd {
+		e.sharedEnd = end
+	}
+	e.overlaps = true
 	e.requested = now
 	e.resets = resets
 	if g.tokens == 0 {
 		return decision{wait: c.waitFor(g.left)}
 	}
-	return decision{token: token{call: c, source: fromDatabase, entry: e, sharedEnd: e.sharedEnd}}
+	return decision{token: token{call: c, source: fromDatabase, entry: e, sharedEnd: end}}
 }

@@ -41,6 +41,7 @@ type entry struct {
 	batch, spent int64         // size of the last request, and the tokens used since
 	requested    time.Duration // time of the last request
 	inFlight     chan struct{} // closed when the current request ends; nil if there is none
+	overlaps     bool          // a bucket has had requests in flight ever since its last response
 }
 
 // A source says who has counted a token.

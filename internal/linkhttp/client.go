@@ -169,7 +169,7 @@ func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Co
 		http.Error(w, c.Prefix+": the request's body is too large", http.StatusRequestEntityTooLarge)
 		return nil
 	}
-	if cause := context.Cause(ctx); cause == nil || cause == errCutoff {
+	if cause := x.cause(ctx); cause == nil || cause == errCutoff {
 		c.Failed.Add(1)
 		c.Log.Failure(r, "forwarded request failed", cmp.Or(cause, err))
 	}

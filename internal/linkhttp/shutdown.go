@@ -69,3 +69,13 @@ func (x *exchange) awaitCutoff(ctx context.Context, grace time.Duration, endPoll
 	}
 	return nil
 }
+
+// cause returns why the exchange's context has ended. The server cuts a flushed response at the same
+// time as endWithServer does, and the result must not depend on which of them is first.
+func (x *exchange) cause(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	if _, stopping := cause.(serving.StopCause); stopping && !x.conn.Marked() {
+		return errCutoff
+	}
+	return cause
+}

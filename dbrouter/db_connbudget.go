@@ -1,6 +1,7 @@
 package dbrouter
 
 import (
+	"context"
 	"database/sql"
 
 	"github.com/nines-go/nines/internal/connbudget"
@@ -15,6 +16,11 @@ func (c *handleConn) NoteWrite() { c.h.r.masterReads.noteWrite() }
 
 // MasterStats implements connbudget.Router.
 func (c *handleConn) MasterStats() sql.DBStats { return c.h.r.top.Load().master.db.Stats() }
+
+// MasterConn implements connbudget.Router.
+func (c *handleConn) MasterConn(ctx context.Context) (*sql.Conn, error) {
+	return c.h.r.top.Load().master.db.Conn(ctx)
+}
 
 // MasterDown implements connbudget.Router.
 func (c *handleConn) MasterDown() bool {

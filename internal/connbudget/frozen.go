@@ -332,9 +332,12 @@ func (m *monitor) bid(ctx context.Context, withdraw context.CancelFunc) {
 	if err == nil {
 		defer conn.Close()
 
-		// A router's handle takes a connection only now, and ends the wait at its query timeout.
-		for pending := routerOfConn(conn) != nil; pending; {
-			pending = errors.Is(conn.PingContext(ctx), context.DeadlineExceeded) && ctx.Err() == nil
+		// A router's handle holds no real connection yet. A statement would take one, but a paused
+		// pooler would queue it, and keep counting its client after the bid is withdrawn.
+		if router := routerOfConn(conn); router != nil {
+			if pooled, err := router.MasterConn(ctx); err == nil {
+				defer pooled.Close()
+			}
 		}
 	}
 

@@ -38,6 +38,8 @@ type Router interface {
 	MasterDown() bool
 	// MasterStats describes the master's pool. The statistics of a handle count calls instead.
 	MasterStats() sql.DBStats
+	// MasterConn takes a connection from that pool.
+	MasterConn(context.Context) (*sql.Conn, error)
 }
 
 // NoteRouter records the router of db, if the driver connection conn belongs to one.

@@ -2,6 +2,7 @@ package dbrouter_test
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/dbrouter/dbroutertest"
 	"github.com/nines-go/nines/internal/connbudget"
@@ -46,8 +48,8 @@ func (c pingedConn) Ping(context.Context) error {
 	return nil
 }
 
-// A ping would wait in a paused pooler, which keeps counting its client after the bid has ended.
-func TestBidForAFullPoolSendsNoPing(t *testing.T) {
+// countPings is like fake for a router whose pool has one connection.
+func countPings(t *testing.T, fn func(*testing.T, *dbroutertest.Cluster, *dbrouter.Router, *atomic.Int32)) {
 	var pings atomic.Int32
 	configure := func(cfg *dbrouter.Config) {
 		connector := cfg.Connector
@@ -57,12 +59,23 @@ func TestBidForAFullPoolSendsNoPing(t *testing.T) {
 			return pingCounter{base, &pings}, err
 		}
 	}
+	fake(t, 0, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) { fn(t, c, r, &pings) })
+}
 
-	fake(t, 0, configure, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+func holdConn(t *testing.T, r *dbrouter.Router) *sql.Conn {
+	conn, err := r.Master().DB().Conn(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, conn.PingContext(t.Context()))
+	return conn
+}
+
+func discardConn(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.ErrBadConn }) }
+
+// A ping would wait in a paused pooler, which keeps counting its client after the bid has ended.
+func TestBidForAFullPoolSendsNoPing(t *testing.T) {
+	countPings(t, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router, pings *atomic.Int32) {
 		db := r.Master().DB()
-		held, err := db.Conn(t.Context())
-		require.NoError(t, err)
-		require.NoError(t, held.PingContext(t.Context()))
+		held := holdConn(t, r)
 
 		// This call counts as waiting, but leaves the next free connection to the monitor's bids.
 		result := make(chan error)
@@ -76,12 +89,35 @@ func TestBidForAFullPoolSendsNoPing(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		dials := c.Server(0).Dials()
 		pings.Store(0)
-		_ = held.Raw(func(any) error { return driver.ErrBadConn })
+		discardConn(held)
 		synctest.Wait()
 
 		require.Equal(t, dials+1, c.Server(0).Dials(), "a bid has got a new connection")
 		assert.Zero(t, pings.Load())
 		require.Zero(t, r.Stats().Sources[0].Pool.InUse)
 		require.NoError(t, <-result, "the pool has moved")
+	})
+}
+
+// A cache calls AwaitMovement before each load.
+func TestAwaitMovementSendsNoPing(t *testing.T) {
+	countPings(t, func(t *testing.T, _ *dbroutertest.Cluster, r *dbrouter.Router, pings *atomic.Int32) {
+		wrapped, err := nines.WrapDB(t.Context(), r.DB())
+		require.NoError(t, err)
+
+		for _, db := range []connbudget.DB{r.Master(), wrapped} {
+			held := holdConn(t, r)
+			pings.Store(0)
+			began := time.Now()
+			time.AfterFunc(3*time.Second, func() { discardConn(held) })
+
+			require.NoError(t, connbudget.AwaitMovement(t.Context(), db))
+			require.Equal(t, 3*time.Second, time.Since(began))
+			require.Zero(t, pings.Load(), "%T, full", db)
+
+			time.Sleep(time.Minute) // An idle connection is pinged before it leaves the pool.
+			require.NoError(t, connbudget.AwaitMovement(t.Context(), db))
+			require.Zero(t, pings.Load(), "%T, with room", db)
+		}
 	})
 }

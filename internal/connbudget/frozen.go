@@ -256,7 +256,7 @@ func (m *monitor) bidsWanted(router Router, open int) int {
 	}
 
 	switch {
-	case s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections:
+	case atLimit(s):
 		return min(open+bidsPerTick, maxBids)
 	case router == nil && (KeepsNoneIdle(m.db) || revealed(m.key) != nil) && !HasRoom(m.db):
 		return 1
@@ -331,13 +331,9 @@ func (m *monitor) bid(ctx context.Context, withdraw context.CancelFunc) {
 	conn, err := m.db.Conn(ctx)
 	if err == nil {
 		defer conn.Close()
-
-		// A router's handle holds no real connection yet. A statement would take one, but a paused
-		// pooler would queue it, and keep counting its client after the bid is withdrawn.
-		if router := routerOfConn(conn); router != nil {
-			if pooled, err := router.MasterConn(ctx); err == nil {
-				defer pooled.Close()
-			}
+		pooled, _ := awaitRouted(ctx, conn)
+		if pooled != nil {
+			defer pooled.Close()
 		}
 	}
 

@@ -2,6 +2,7 @@ package connbudget
 
 import (
 	"context"
+	"database/sql"
 
 	"github.com/nines-go/nines/internal/nilcheck"
 )
@@ -20,19 +21,33 @@ func AwaitMovement(ctx context.Context, db DB) error {
 	defer cancel()
 
 	err := Call(ctx, db, func(ctx context.Context) error {
-		conn, err := Take(ctx, db)
+		conn, err := Take(ctx, handleOf(db))
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 
-		if routerOfConn(conn) == nil {
-			return nil
+		pooled, err := awaitRouted(ctx, conn)
+		if pooled != nil {
+			return pooled.Close()
 		}
-		return conn.PingContext(ctx) // A router's handle takes its connection only now.
+		return err
 	})
 	if IsFrozen(err) {
 		return err
 	}
 	return nil
+}
+
+// awaitRouted takes a connection of the master, if conn is from a router's handle and the master's
+// pool is full. Otherwise it returns nil.
+//
+// The handle would take that connection for a statement. But a paused pooler would queue the
+// statement, and keep counting its client after the caller has left.
+func awaitRouted(ctx context.Context, conn *sql.Conn) (*sql.Conn, error) {
+	router := routerOfConn(conn)
+	if router == nil || !atLimit(router.MasterStats()) {
+		return nil, nil
+	}
+	return router.MasterConn(ctx)
 }

@@ -172,12 +172,11 @@ type drainHandler struct {
 	cutoff   time.Time     // likewise; when streams are cut
 }
 
-// A stopCause is the cause with which a stopping server interrupts or cuts a request. Package linkhttp
-// reads its cutoff, to limit the wait for a request that it has forwarded to a peer.
+// A stopCause is the cause with which a stopping server interrupts a request. Package linkhttp reads
+// its cutoff, to limit the wait for a request that it has forwarded to a peer.
 type stopCause struct{ cutoff time.Time }
 
 func (stopCause) Error() string       { return "the server is stopping" }
-func (stopCause) Unwrap() error       { return context.Canceled }
 func (c stopCause) Cutoff() time.Time { return c.cutoff }
 
 var _ serving.StopCause = stopCause{}
@@ -231,8 +230,8 @@ func (h *drainHandler) shutdown(ctx context.Context, server *http.Server) (err e
 }
 
 func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithCancelCause(r.Context())
-	defer cancel(nil)
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
 	res := newResponse(ctx, w, r, &h.draining)
 	defer res.release()
 	if !r.ProtoAtLeast(1, 1) {
@@ -244,8 +243,7 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Nothing watches the request until the server begins to stop.
 	interrupted, interrupt := context.WithCancelCause(context.Background())
 	defer context.AfterFunc(h.stopping, func() {
-		cause := stopCause{h.cutoff}
-		res.watch(h.grace, h.cutoff, func() { interrupt(cause) }, func() { cancel(cause) })
+		res.watch(h.grace, h.cutoff, func() { interrupt(stopCause{h.cutoff}) }, cancel)
 	})()
 
 	// The request is changed in place, because net/http stores trailers in the original and removes

@@ -166,6 +166,7 @@ func TestShutdownBreaksEndlessEventStreams(t *testing.T) {
 				w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
 				w.(http.Flusher).Flush()
 				loop(w, r)
+				assert.Equal(t, context.Canceled, context.Cause(r.Context()), "httputil.ReverseProxy logs any other cause")
 			}, func(t *testing.T, s site) {
 				_, err := s.get(t, siteURL)
 				require.Error(t, err, "a stream that is cut must not look complete")

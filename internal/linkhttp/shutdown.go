@@ -71,10 +71,16 @@ func (x *exchange) awaitCutoff(ctx context.Context, grace time.Duration, endPoll
 }
 
 // cause returns why the exchange's context has ended. The server cuts a flushed response at the same
-// time as endWithServer does, and the result must not depend on which of them is first.
+// time as endWithServer does, and the result must not depend on which of them is first. The server
+// gives no cause of its own, because programs such as httputil.ReverseProxy would log that.
 func (x *exchange) cause(ctx context.Context) error {
 	cause := context.Cause(ctx)
-	if _, stopping := cause.(serving.StopCause); stopping && !x.conn.Marked() {
+	interrupt := inflight.Interrupt(x.r.Context())
+	if cause != context.Canceled || interrupt == nil || x.conn.Marked() || x.finite.Load() {
+		return cause
+	}
+
+	if stopping, ok := context.Cause(interrupt).(serving.StopCause); ok && time.Until(stopping.Cutoff()) <= 0 {
 		return errCutoff
 	}
 	return cause

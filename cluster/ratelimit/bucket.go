@@ -75,9 +75,10 @@ func (s *statements) drawCall(ctx context.Context, q expiring.Querier, c call) (
 }
 
 // refundCall returns the tokens of a call, as far as the bucket has not regained them already. left
-// is what remains of the debt that the call has left.
+// is what remains of the debt that the call has left. It is negative if the refund comes too late.
 func (s *statements) refundCall(ctx context.Context, q expiring.Querier, c call, left time.Duration) error {
-	left += time.Millisecond // SQLite's clock counts milliseconds, so it may have advanced less.
+	// SQLite's clock counts milliseconds, so it may have advanced less.
+	left = max(left+time.Millisecond, 0)
 	args := s.refund.args(map[string]any{"name": c.name[:], "price": int64(min(c.price(), left))})
 	_, err := q.ExecContext(ctx, s.refund.sql, args...)
 	return err

@@ -1,10 +1,14 @@
 package servers_test
 
 import (
+	"context"
+	"database/sql"
 	"math"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
@@ -125,6 +129,53 @@ func TestLongAttemptReturnsNoTokenOfAnotherCall(t *testing.T) {
 		return true
 	}, limit))
 	require.Equal(t, want, fullAt())
+}
+
+// An interruptedDB runs a function from its channel, if there is one, before each query.
+type interruptedDB struct {
+	*nines.DB
+	before chan func()
+}
+
+func (db interruptedDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	select {
+	case fn := <-db.before:
+		fn()
+	default:
+	}
+	return db.DB.QueryContext(ctx, query, args...)
+}
+
+func TestLateRefundAddsNoDebt(t *testing.T) {
+	t.Parallel()
+	db := expiringtest.SQLite(t)
+	slow := interruptedDB{db, make(chan func(), 1)}
+	ns := open(t, 2, ratelimit.Config{DB: slow})
+	fullAt := func() (at int64) {
+		assert.NoError(t, db.QueryRowContext(t.Context(), `SELECT MIN(used) FROM nines_rate_limits`).Scan(&at))
+		return at
+	}
+
+	// On SQLite a node sends one statement at a time, so the refund waits for this one.
+	var want int64
+	limit := ratelimit.Limit{Key: "late", Max: 1, Interval: 100 * time.Millisecond, Burst: 1}
+	entered := make(chan struct{})
+	delay := func() {
+		close(entered)
+		time.Sleep(2 * limit.Interval) // The bucket regains the token.
+		assert.True(t, allow(t, ns[1], limit).Allowed)
+		want = fullAt()
+	}
+
+	var other sync.WaitGroup
+	require.True(t, attempt(t, ns[0], func() bool {
+		slow.before <- delay
+		other.Go(func() { allow(t, ns[0], bucket("other", 1)) })
+		<-entered
+		return true
+	}, limit))
+	other.Wait()
+	require.Zero(t, time.Duration(fullAt()-want))
 }
 
 func TestSuccessfulAttemptReturnsItsWholeToken(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/nilcheck"
 )
 
@@ -15,10 +16,18 @@ func AwaitMovement(ctx context.Context, db DB) error {
 		return nil
 	}
 
-	// A frozen pool fails the call sooner. The connection that it gets may have gone silent, and the
-	// program's code, which may not need one at all, must not wait for that.
-	ctx, cancel := context.WithTimeout(ctx, (frozenTicks+4)*tick)
+	// The connection that the call gets may have gone silent, and the program's code, which may not
+	// need one at all, must not wait for that. But that code must not begin on a pool that is about
+	// to count as frozen, so the call lasts until the monitor has decided.
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	go func() { // ends with the call
+		defer cancel()
+		_ = backoff.Sleep(ctx, (frozenTicks+4)*tick)
+		for n := 0; n < frozenTicks && ctx.Err() == nil && isQuiet(db); n++ {
+			_ = backoff.Sleep(ctx, tick)
+		}
+	}()
 
 	err := Call(ctx, db, func(ctx context.Context) error {
 		conn, err := Take(ctx, handleOf(db))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,4 +46,46 @@ func TestAwaitMovementOutlastsNoSilentConnection(t *testing.T) {
 		require.Zero(t, db.Stats().InUse)
 		time.Sleep(time.Minute) // The pool's monitor ends.
 	})
+}
+
+func TestAwaitMovementFailsOnAPoolThatFreezesMeanwhile(t *testing.T) {
+	await := func(movesFor time.Duration, mark func(context.Context) context.Context) (took time.Duration, err error) {
+		synctest.Test(t, func(t *testing.T) {
+			db := sqlx.NewDb(sql.OpenDB(silentDriver{}), "postgres")
+			defer db.Close()
+			db.SetMaxOpenConns(2)
+			for range 2 {
+				conn, err := db.Conn(t.Context())
+				require.NoError(t, err)
+				defer conn.Close()
+			}
+
+			// This imitates a pool whose free connections all go to other callers.
+			began := time.Now()
+			connbudget.Reveal(db.DB, func() (int64, bool) { return int64(min(time.Since(began), movesFor)), false })
+			connbudget.SetLogger(db, slog.New(slog.DiscardHandler))
+			go func() { // Other calls keep the monitor running.
+				for time.Since(began) < time.Minute {
+					_ = connbudget.AwaitMovement(t.Context(), db)
+				}
+			}()
+
+			err = connbudget.AwaitMovement(mark(t.Context()), db)
+			took = time.Since(began)
+			time.Sleep(2 * time.Minute) // The pool's monitor ends.
+		})
+		return took, err
+	}
+
+	plain := func(ctx context.Context) context.Context { return ctx }
+	_, err := await(6*time.Second, plain)
+	require.True(t, connbudget.IsFrozen(err), "the error is %v", err)
+
+	took, err := await(time.Hour, plain)
+	require.NoError(t, err)
+	require.Less(t, took, 15*time.Second)
+
+	took, err = await(0, connbudget.Housekeeping)
+	require.NoError(t, err)
+	require.Less(t, took, 25*time.Second, "the monitor does not end this call")
 }

@@ -177,7 +177,12 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		c.Writes = writeObserver{s}
 	}
 
-	s.db = sqlx.NewDb(sql.OpenDB(c), cfg.DriverName)
+	var pool driver.Connector = c
+	if r == roleMaster && c.Blocks {
+		pool = gatedConnector{c, s}
+	}
+
+	s.db = sqlx.NewDb(sql.OpenDB(pool), cfg.DriverName)
 	open := cfg.MaxOpenConns
 	if d == dialect.SQLite && r == roleMaster {
 		open = 1

@@ -2,6 +2,8 @@ package dbrouter
 
 import (
 	"context"
+	"database/sql/driver"
+	"math"
 	"regexp"
 	"slices"
 	"time"
@@ -71,4 +73,20 @@ func (s *source) sentinel(ctx context.Context, closedFor time.Duration, loggedIn
 		return context.DeadlineExceeded
 	}
 	return err
+}
+
+// A gatedConnector opens no connection while the probes wait in a pooler's queue. lib/pq keeps the
+// connection of a call that has timed out, so each replacement would be one more client there.
+type gatedConnector struct {
+	*sqlconn.Connector
+	s *source
+}
+
+// Connect sets no time limit on its wait, because a call may have none in the pooler's queue either.
+func (c gatedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	// If a sentinel has failed, the dial finds the cause itself.
+	if c.s.gate.Wait(ctx, math.MaxInt64, c.s.sentinel) != nil && ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	return c.Connector.Connect(ctx)
 }

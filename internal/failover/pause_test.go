@@ -128,6 +128,46 @@ func testPause(t *testing.T, driver, settings string, replicas int, pause time.D
 	t.Logf("%d clients; writes after %v, and healthy after %v", clients, delay, time.Since(resumed))
 }
 
+// lib/pq keeps the connection of a call that has timed out, so a replacement would be one more client.
+func TestLibPQDialsNoPausedPooler(t *testing.T) {
+	t.Parallel()
+	c := ownPostgres(t)
+	c.Exec(0, "CREATE TABLE resumed (id int)")
+	b, console := poolerWithConsole(t, c)
+	warmPooler(t, b.DSN(0), 20) // see testPause
+	r := openUnstretched(t, dbrouter.Config{
+		DriverName: "postgres", DataSource: b.DSN(0), Pooler: true, MaxOpenConns: 4, QueryTimeout: -1,
+	})
+
+	execAll(t, console, "PAUSE")
+	awaitHealth(t, r, 0, false) // That closes the idle connections.
+	for range 8 {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		_, err := r.Master().ExecContext(ctx, "INSERT INTO resumed VALUES (1)")
+		cancel()
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	}
+	require.Zero(t, r.Stats().Sources[0].Frozen)
+
+	// Calls without a deadline wait, also if there are more of them than connections.
+	results := make(chan error)
+	for range 8 {
+		go func() {
+			_, err := r.DB().Exec("INSERT INTO resumed VALUES (2)")
+			results <- err
+		}()
+	}
+	timing.Eventually(t, func() bool { return r.Stats().Sources[0].Pool.WaitCount >= 4 })
+	execAll(t, console, "RESUME")
+	for range 8 {
+		require.NoError(t, <-results)
+	}
+
+	var sum int
+	require.NoError(t, r.DB().QueryRow("SELECT sum(id) FROM resumed").Scan(&sum))
+	require.Equal(t, 8*2, sum, "no call that has timed out was sent")
+}
+
 // The pooler is lost while a probe waits in its queue, and the name moves to another.
 func TestPausedPoolerIsReplaced(t *testing.T) {
 	eachPostgresDriver(t, func(t *testing.T, driver, settings string) {

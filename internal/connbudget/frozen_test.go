@@ -69,6 +69,8 @@ func TestCallsThatFreezeThePoolFailTogether(t *testing.T) {
 							if connbudget.IsFrozen(programWrite(t.Context(), wrap(db))) {
 								failed.Add(1)
 							}
+							// A connection that came free at once could reach a call before its cancellation.
+							time.Sleep(time.Millisecond)
 						})
 					})
 				}

@@ -30,6 +30,11 @@ func (c *handleConn) MasterDown() bool {
 	return !s.healthy
 }
 
+// ReplicasStandIn implements connbudget.Router.
+func (c *handleConn) ReplicasStandIn() bool {
+	return c.MasterDown() && len(c.h.r.top.Load().healthyReplicas) > 0
+}
+
 // MasterFault implements connbudget.Router.
 func (c *handleConn) MasterFault() (readOnly bool, err error) {
 	s := c.h.r.top.Load().master

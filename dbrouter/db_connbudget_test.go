@@ -121,3 +121,33 @@ func TestAwaitMovementSendsNoPing(t *testing.T) {
 		}
 	})
 }
+
+// Calls that wait for a lost master can fill its pool, but a cache's load then reads a replica.
+func TestAwaitMovementSparesLoadsThatGoToAReplica(t *testing.T) {
+	await := func(replicas int, masterHangs bool) (took time.Duration, err error) {
+		oneConn := func(cfg *dbrouter.Config) { cfg.MaxOpenConns = 1 }
+		fake(t, replicas, oneConn, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+			defer time.Sleep(time.Minute) // The pool's monitor ends.
+			defer discardConn(holdConn(t, r))
+			connbudget.SetLogger(r.Master().DB(), quiet())
+			if masterHangs {
+				c.Server(0).Hang()
+				time.Sleep(10 * time.Second)
+			}
+
+			began := time.Now()
+			err = connbudget.AwaitMovement(t.Context(), r.Master())
+			took = time.Since(began)
+		})
+		return took, err
+	}
+
+	took, err := await(1, true)
+	require.NoError(t, err)
+	require.Zero(t, took)
+
+	_, err = await(1, false)
+	require.True(t, connbudget.IsFrozen(err), "the master is up: %v", err)
+	_, err = await(0, true)
+	require.True(t, connbudget.IsFrozen(err), "there is no replica: %v", err)
+}

@@ -36,6 +36,10 @@ func AwaitMovement(ctx context.Context, db DB) error {
 		}
 		defer conn.Close()
 
+		if router := routerOfConn(conn); router != nil && router.ReplicasStandIn() {
+			return nil // The calls that wait for the master may fill its pool, but reads need none of it.
+		}
+
 		pooled, err := awaitRouted(ctx, conn)
 		if pooled != nil {
 			return pooled.Close()

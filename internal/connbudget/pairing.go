@@ -36,6 +36,8 @@ type Router interface {
 	MasterFault() (readOnly bool, err error)
 	// MasterDown reports whether the probes, which do not use the pool, have found the master down.
 	MasterDown() bool
+	// ReplicasStandIn reports whether the master is down, and reads that prefer it can use a replica.
+	ReplicasStandIn() bool
 	// MasterStats describes the master's pool. The statistics of a handle count calls instead.
 	MasterStats() sql.DBStats
 	// MasterConn takes a connection from that pool.

@@ -82,11 +82,20 @@ type gatedConnector struct {
 	s *source
 }
 
-// Connect sets no time limit on its wait, because a call may have none in the pooler's queue either.
+// Connect waits for the gate, and then dials.
 func (c gatedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	// QueryTimeout is the deadline of every call only with Config.Pooler. Otherwise the wait ends
+	// like a login without a response, which the call repeats until that timeout has passed.
+	wait := ctx
+	if !c.Pooler && c.Timeout > 0 {
+		var cancel context.CancelFunc
+		wait, cancel = context.WithTimeout(ctx, sqlconn.DialTimeout)
+		defer cancel()
+	}
+
 	// If a sentinel has failed, the dial finds the cause itself.
-	if c.s.gate.Wait(ctx, math.MaxInt64, c.s.sentinel) != nil && ctx.Err() != nil {
-		return nil, ctx.Err()
+	if c.s.gate.Wait(wait, math.MaxInt64, c.s.sentinel) != nil && wait.Err() != nil {
+		return nil, sqlconn.NotDialed(wait.Err(), ctx.Err() == nil)
 	}
 	return c.Connector.Connect(ctx)
 }

@@ -168,6 +168,76 @@ func TestLibPQDialsNoPausedPooler(t *testing.T) {
 	require.Equal(t, 8*2, sum, "no call that has timed out was sent")
 }
 
+// awaitPause returns when the router has found its master silent, and has closed its connections.
+func awaitPause(t *testing.T, r *dbrouter.Router) {
+	t.Helper()
+	awaitHealth(t, r, 0, false)
+	timing.Eventually(t, func() bool { return r.Stats().Sources[0].Pool.OpenConnections == 0 })
+}
+
+// startWrite returns once a write without a deadline waits for a dial, or has a connection.
+func startWrite(t *testing.T, r *dbrouter.Router) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- r.DB().QueryRow("INSERT INTO resumed VALUES (1) RETURNING id").Scan(new(int)) }()
+	timing.Eventually(t, func() bool { return r.Stats().Sources[0].Pool.InUse == 1 })
+	return result
+}
+
+func TestWriteThatWaitsForADialMovesToANewMaster(t *testing.T) {
+	t.Parallel()
+	c := ownPostgres(t)
+	c.Exec(0, "CREATE TABLE resumed (id int)")
+	b, console := poolerWithConsole(t, c)
+	cfg := dbrouter.Config{DriverName: "postgres", DataSource: b.DSN(0), Pooler: true, Logger: slog.New(slog.DiscardHandler)}
+	r := openUnstretched(t, cfg)
+
+	execAll(t, console, "PAUSE")
+	awaitPause(t, r)
+	result := startWrite(t, r)
+
+	cfg.DataSource = c.DSN(0)
+	timing.EventuallySucceeds(t, func() error { return r.Reconfigure(t.Context(), cfg) })
+	require.NoError(t, <-result)
+
+	var rows int
+	require.NoError(t, r.DB().QueryRow("SELECT count(*) FROM resumed").Scan(&rows))
+	require.Equal(t, 1, rows)
+}
+
+// Without Config.Pooler, a query has no deadline before it is sent.
+func TestWaitForADialEndsLikeASilentLogin(t *testing.T) {
+	t.Parallel()
+	c := ownPostgres(t)
+	c.Exec(0, "CREATE TABLE resumed (id int)")
+	b, console := poolerWithConsole(t, c)
+	warmPooler(t, b.DSN(0), 20) // see testPause
+
+	var routers []*dbrouter.Router
+	for _, timeout := range []time.Duration{-1, time.Hour, 10 * time.Second} {
+		cfg := dbrouter.Config{DriverName: "postgres", DataSource: b.DSN(0), QueryTimeout: timeout}
+		routers = append(routers, openUnstretched(t, cfg))
+	}
+
+	execAll(t, console, "PAUSE")
+	var results []<-chan error
+	for _, r := range routers {
+		awaitPause(t, r)
+		results = append(results, startWrite(t, r))
+	}
+
+	select {
+	case err := <-results[2]:
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotErrorIs(t, err, dbrouter.ErrUnknownOutcome)
+	case <-timing.Context(t).Done():
+		t.Fatal("the query has outlasted QueryTimeout")
+	}
+
+	execAll(t, console, "RESUME")
+	require.NoError(t, <-results[0])
+	require.NoError(t, <-results[1])
+}
+
 // The pooler is lost while a probe waits in its queue, and the name moves to another.
 func TestPausedPoolerIsReplaced(t *testing.T) {
 	eachPostgresDriver(t, func(t *testing.T, driver, settings string) {

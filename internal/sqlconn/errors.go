@@ -53,6 +53,11 @@ type DialError struct {
 	err  error
 }
 
+// NotDialed returns the error of a dial whose wait has ended with err, the error of a context.
+func NotDialed(err error, timedOut bool) error {
+	return &DialError{TimedOut: timedOut, text: err.Error(), err: err}
+}
+
 func (e *DialError) Error() string { return e.text }
 func (e *DialError) Unwrap() error { return e.err }
 

@@ -70,6 +70,7 @@ func serveWith(t *testing.T, cfg nines.Config, handler http.HandlerFunc, test fu
 	for _, version := range []int{1, 2} {
 		t.Run(fmt.Sprint("HTTP", version), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Second) // Over HTTP/2, a handler can outlive its broken stream and Run.
 				var protocols http.Protocols
 				protocols.SetHTTP1(version == 1)
 				protocols.SetUnencryptedHTTP2(version == 2)

@@ -57,7 +57,10 @@ func Await[T any](ctx context.Context, timeout time.Duration, fn func(context.Co
 
 // Connect is db.Conn, but returns when ctx ends even if the driver does not.
 func Connect(ctx context.Context, db DB) (*sql.Conn, error) {
-	return await(ctx, db.Conn, (*sql.Conn).Close)
+	return await(ctx, db.Conn, func(late *sql.Conn) error {
+		returnUnused(ctx, late)
+		return nil
+	})
 }
 
 // await calls fn in a goroutine, and waits for it until ctx ends. It passes a result that comes too

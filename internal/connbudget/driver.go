@@ -63,6 +63,21 @@ func Discard(conn *sql.Conn) {
 	_ = conn.Close()
 }
 
+// returnUnused returns a connection that was taken with ctx, and has run no statement. pgx pings one
+// that leaves the pool. If ctx ends during a ping that succeeds, the next user can get its timeout.
+func returnUnused(ctx context.Context, conn *sql.Conn) {
+	spoiled := false
+	_ = conn.Raw(func(c any) error {
+		spoiled = ctx.Err() != nil && PgxConnOf(c) != nil
+		return nil
+	})
+
+	if spoiled {
+		Discard(conn)
+	}
+	_ = conn.Close()
+}
+
 // PgxConnOf returns the *pgx.Conn of a driver's connection, or nil.
 func PgxConnOf(conn any) interface{ Close(context.Context) error } {
 	m := reflect.ValueOf(innermost(conn)).MethodByName("Conn")

@@ -340,7 +340,9 @@ func (b *bids) withdraw() {
 // error also shows that the pool is not frozen, because a bid fails only when its turn has come.
 func (m *monitor) bid(ctx context.Context, withdraw context.CancelFunc) {
 	conn, err := m.db.Conn(ctx)
-	if err == nil {
+	if err == nil && ctx.Err() != nil {
+		returnUnused(ctx, conn)
+	} else if err == nil {
 		defer conn.Close()
 		pooled, _ := awaitRouted(ctx, conn)
 		if pooled != nil {

@@ -34,7 +34,7 @@ func AwaitMovement(ctx context.Context, db DB) error {
 		if err != nil {
 			return err
 		}
-		defer conn.Close()
+		defer returnUnused(ctx, conn)
 
 		if router := routerOfConn(conn); router != nil && router.ReplicasStandIn() {
 			return nil // The calls that wait for the master may fill its pool, but reads need none of it.

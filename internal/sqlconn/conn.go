@@ -430,6 +430,7 @@ func (c *Conn) reset(ctx context.Context, stale bool) error {
 // IsValid is called when the connection returns to the pool. It resets the state of the checkout.
 func (c *Conn) IsValid() bool {
 	c.timing = statement.Timed
+	c.timeout.byProgram = false
 	if c.exposed {
 		// The program may have written through the driver's own connection.
 		c.exposed = false

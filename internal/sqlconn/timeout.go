@@ -46,6 +46,10 @@ type serverTimeout struct {
 	changed  bool          // a call has raised it, and the connection has not been reset since
 	current  time.Duration // what was set last; zero if a rollback may have undone that
 
+	// byProgram is set if the session is shared, and a statement may have set the server's timeout
+	// since the connection left the pool.
+	byProgram bool
+
 	expiry expiry
 }
 
@@ -161,8 +165,13 @@ func (c *Conn) applyTimeout(ctx context.Context, query string) (time.Duration, e
 		t.current = 0
 	}
 
+	// Only Options.Pooler makes the timeout a deadline that SET LOCAL cannot lift.
+	if c.shared && !c.pool.Pooler && statement.MayNameTimeout(c.pool.Dialect, query) {
+		t.byProgram = true
+	}
+
 	switch {
-	case d != 0, t.variable == postgresTimeout, t.variable == mariaDBTimeout:
+	case d != 0, t.byProgram, t.variable == postgresTimeout, t.variable == mariaDBTimeout:
 		return d, nil
 	case t.variable == mysqlTimeout && c.onlyReads(query), c.hasFact(query, statement.DDL):
 		return 0, nil // schema migrations run on a connection or in a transaction, and may take long

@@ -33,7 +33,7 @@ func TimingOf(d dialect.Dialect, query string) Timing {
 	verb, rest := firstWord(d, query)
 	postgres := d == dialect.Postgres
 	switch {
-	case mayNameTimeout(d, query), !isSingle(d, query):
+	case MayNameTimeout(d, query), !isSingle(d, query):
 		return Untimed
 	case oneOf(verb, "set") && startsWith(d, rest, "statement"):
 		return Untimed
@@ -45,13 +45,13 @@ func TimingOf(d dialect.Dialect, query string) Timing {
 	return Untimed
 }
 
-// mayNameTimeout reports whether query contains the name of a statement timeout, or calls
+// MayNameTimeout reports whether query contains the name of a statement timeout, or calls
 // PostgreSQL's set_config with a name that is not a literal. Strings and comments count, because
 // set_config and optimizer hints take the name there.
 //
 // Each of these names has an underscore, which has no case and can therefore be searched for
 // quickly. An ORM's statements have many, so the next letter rules out most of them.
-func mayNameTimeout(d dialect.Dialect, query string) bool {
+func MayNameTimeout(d dialect.Dialect, query string) bool {
 	for after := query; ; {
 		i := strings.IndexByte(after, '_')
 		if i < 0 || i == len(after)-1 {

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
@@ -17,6 +18,7 @@ import (
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/dbsettings"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -307,4 +309,30 @@ func TestWrappedLibPQRunsItsOwnStatements(t *testing.T) {
 			func(i int) error { return db.QueryRow("SELECT 1/($1=0)::int", 0).Scan(new(int)) },
 			func(i int) error { return db.QueryRow("SELECT 1/$1::int", i).Scan(new(int)) })
 	}
+}
+
+func TestProgramLiftsTheTimeoutBehindADetectedPooler(t *testing.T) {
+	t.Parallel()
+	const timeout = 2 * time.Second
+	dsn := lab.PgBouncer(t, lab.Postgres(t, 0)).DSN(0)
+	cfg := dbrouter.Config{DriverName: "postgres", DataSource: dsn, QueryTimeout: timeout, MaxOpenConns: 1}
+	stretch.Timeouts(&cfg)
+	r, err := dbrouter.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	defer r.Close()
+
+	inTx := func(statements ...string) error {
+		tx, err := r.DB().Begin()
+		require.NoError(t, err)
+		defer tx.Rollback()
+		for _, statement := range statements {
+			if _, err := tx.Exec(statement); err != nil {
+				return err
+			}
+		}
+		return tx.Commit()
+	}
+
+	require.NoError(t, inTx("SET LOCAL statement_timeout = 0", "SELECT pg_sleep(2.5)"))
+	require.Error(t, inTx("SELECT pg_sleep(60)"), "the connection's next user has the timeout again")
 }

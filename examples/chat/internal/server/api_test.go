@@ -347,6 +347,8 @@ func TestCookieIsSecureBehindATrustedProxyOnly(t *testing.T) {
 	t.Parallel()
 	for _, trusted := range []bool{false, true} {
 		cfg := config(t.TempDir())
+		// On SQLite, every read sees every write, so there would be no cookie for that.
+		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "postgres", lab.Postgres(t, 0).URL(0)
 		if trusted {
 			cfg.ServiceSettings.TrustedProxies = []string{"127.0.0.0/8"}
 		}

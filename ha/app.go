@@ -202,7 +202,7 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 			return err
 		}
 	}
-	if a.db, err = nines.WrapDB(ctx, pool); err != nil {
+	if a.db, err = wrapPool(ctx, pool); err != nil {
 		return a.source.explain(err)
 	}
 	connbudget.SetLogger(a.db, a.log)

@@ -64,7 +64,7 @@ func (a *App) reachBackground(ctx context.Context, o Options) (*nines.DB, dbsett
 		}
 	}
 
-	background, err := nines.WrapDB(ctx, o.BackgroundDB)
+	background, err := wrapPool(ctx, o.BackgroundDB)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/serving"
@@ -89,14 +90,22 @@ func connect(ctx context.Context, driverName, dataSource, name string, o Options
 	a.closePools = func() error { return closePools(pool, background) }
 
 	o.BackgroundDB = background
-	if a.source.dialect == dialect.SQLite {
-		awaitSQLiteFile(ctx, pool)
-	}
 	if err := a.open(ctx, pool, name, o); err != nil {
 		_ = a.closePools() // The first error is the cause.
 		return nil, err
 	}
 	return a, nil
+}
+
+// wrapPool is nines.WrapDB, but waits while another pool or process is creating the same SQLite file.
+func wrapPool(ctx context.Context, pool *sql.DB) (*nines.DB, error) {
+	db, err := nines.WrapDB(ctx, pool)
+	if !dialect.SQLite.Busy(err) {
+		return db, err
+	}
+
+	awaitSQLiteFile(ctx, pool)
+	return nines.WrapDB(ctx, pool)
 }
 
 // awaitSQLiteFile opens a connection, and tries again while another process has locked the file. SQLite

@@ -102,7 +102,7 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(runChild(os.Args[2:]))
 	}
-	quick := flag.Bool("quick", false, "shorter measurements, all rows in about an hour")
+	quick := flag.Bool("quick", false, "shorter measurements, all rows in about an hour and a half")
 	only := flag.String("only", "", "comma-separated products; empty is all")
 	groupHelp := "comma-separated groups; empty is all"
 	for _, name := range slices.Sorted(maps.Keys(groupsOf)) {

@@ -41,7 +41,10 @@ func (p *program) monitor(op string, fn call) func(context.Context) {
 // addHealth records what a load balancer and an operator would see.
 func (p *program) addHealth(context.Context) {
 	health := p.app.Health()
-	p.mux.Handle("/readyz", health)
+	p.mux.HandleFunc("/readyz", func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Set("Authorization", "Bearer "+p.token) // The rig's probes record the reasons too.
+		health.ServeHTTP(w, r)
+	})
 	if p.isWeb() {
 		check(p.app.Add(&p.service))
 		p.eachSecond(p.monitor("ready", func(ctx context.Context, _ *record) error {

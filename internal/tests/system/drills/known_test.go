@@ -169,27 +169,6 @@ var knownViolations = []knownViolation{
 		text: `files on web\d made no progress for 1[78]\.\d s, but the check "storage and files" passed`,
 	},
 
-	// G3 or Q1: A statement crosses the server's notice that it closes the session. lib/pq hides
-	// that cause, so the router reports an unknown outcome. A plain pool repeats the statement, as
-	// it does one that may have run.
-	{
-		cells: `router-pq/idle-timeout`, law: laws.Guest, most: 1,
-		text: `[a-z ]+ on \w+ failed, although the event spared it: .*the connection was lost during the statement`,
-	},
-	{
-		cells: `router-pq/idle-timeout`, law: laws.Quiet, most: 1,
-		text: `\w+ logged ".*" (without a fault|in a clean stop): WARN .*the connection was lost during the statement`,
-	},
-
-	// G3: A put with IfAbsent meets a closed session, and finds its key when it is repeated. lib/pq
-	// does not say whether the first attempt ran, so the put reports an unknown outcome in place of
-	// fs.ErrExist.
-	{
-		cells: `pq/idle-timeout`, law: laws.Guest, most: 1,
-		text: `claim on web\d failed, although the event spared it: filestore: put "[^"]+": ` +
-			`the connection was lost, and the statement may have taken effect`,
-	},
-
 	// Q1: A statement crosses the server's notice before or after the event, since the timeout is
 	// always in force. Its part logs the driver's error.
 	{

@@ -113,6 +113,10 @@ func (n *node) config() programConfig {
 	if n.backgroundLink != nil {
 		cfg.BackgroundDSN = strings.Replace(n.source(n.backgroundLink.Addr()), "/app0?", "/app?", 1)
 	}
+	if cfg.Idle {
+		cfg.DSN = strings.Replace(cfg.DSN, "/app", "/"+idleWorker, 1)
+		cfg.BackgroundDSN = strings.Replace(cfg.BackgroundDSN, "/app", "/"+idleWorker, 1)
+	}
 	if n.rig.setup.replica {
 		cfg.Replicas = []string{n.source(db.Addr(1))}
 		if len(db.poolers) > 0 {

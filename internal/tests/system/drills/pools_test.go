@@ -79,13 +79,17 @@ func (n *node) refuse(path **faultnet.Proxy, f laws.Fault) {
 }
 
 // idleWorker is a further node. It makes no calls of its own, and nobody asks for its checks. It has
-// no peers, because any trouble with those makes a node run its checks by itself.
+// no peers, because any trouble with those makes a node run its checks by itself. It is thus
+// another application, and has a database of this name.
 const idleWorker = "idler"
 
 // silenceWorker silences the full pool of an idle worker, which later needs all its connections.
 func silenceWorker(r *rig, hold func()) {
 	r.fault(laws.Fault{Name: "silent connections", Node: idleWorker})
 	r.update(func(h *laws.History) { h.MaxSessions += r.setup.maxSessions() })
+
+	r.db.exec("CREATE DATABASE "+idleWorker, r.db.either("ALTER DATABASE "+idleWorker+" OWNER TO drill",
+		"GRANT ALL ON "+idleWorker+".* TO drill@'127.0.0.1'"))
 
 	n := r.newNode(idleWorker)
 	r.nodes = append(r.nodes, n)

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -97,6 +98,15 @@ func newBackground(ctx context.Context, pool *pgxpool.Pool) (_ *pgxpool.Pool, er
 	cfg.MinConns = 0
 	cfg.MinIdleConns = 0
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, serving.ConnectTimeout)
+
+	// Only this hook sees a connection that has failed the pool's own ping.
+	programsHook := cfg.BeforeClose
+	cfg.BeforeClose = func(conn *pgx.Conn) {
+		if programsHook != nil {
+			programsHook(conn)
+		}
+		connbudget.SkipDrain(conn.PgConn())
+	}
 	return pgxpool.NewWithConfig(ctx, cfg)
 }
 

@@ -167,4 +167,5 @@
 //	driver.go         recognizing and closing a driver's connection
 //	libpq.go          sending the program's writes once on a bare pool of lib/pq
 //	sever.go          ending the program's calls on a silent lib/pq connection
+//	drain.go          freeing the place of a silent connection in a pgxpool
 package connbudget

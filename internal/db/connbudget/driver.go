@@ -54,6 +54,7 @@ func Discard(conn *sql.Conn) {
 	_ = conn.Raw(func(c any) error {
 		// A pgxpool behind the sql.DB would reuse a *pgx.Conn that is still open.
 		if pgx := PgxConnOf(c); pgx != nil {
+			SkipDrain(PgConnOf(c))
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
 			_ = pgx.Close(ctx)
@@ -80,12 +81,26 @@ func returnUnused(ctx context.Context, conn *sql.Conn) {
 
 // PgxConnOf returns the *pgx.Conn of a driver's connection, or nil.
 func PgxConnOf(conn any) interface{ Close(context.Context) error } {
-	m := reflect.ValueOf(innermost(conn)).MethodByName("Conn")
+	pgx, _ := callGetter(innermost(conn), "Conn").(interface{ Close(context.Context) error })
+	return pgx
+}
+
+// PgConnOf returns the *pgconn.PgConn of a driver's connection, or nil.
+func PgConnOf(conn any) any {
+	pgx := PgxConnOf(conn)
+	if pgx == nil {
+		return nil
+	}
+	return callGetter(pgx, "PgConn")
+}
+
+// callGetter returns the result of a method without parameters, or nil if v has no such method.
+func callGetter(v any, name string) any {
+	m := reflect.ValueOf(v).MethodByName(name)
 	if !m.IsValid() || m.Type().NumIn() != 0 || m.Type().NumOut() != 1 {
 		return nil
 	}
-	pgx, _ := reflect.TypeAssert[interface{ Close(context.Context) error }](m.Call(nil)[0])
-	return pgx
+	return m.Call(nil)[0].Interface()
 }
 
 // wrappedConn is a connection of package sqlconn.

@@ -96,7 +96,7 @@ func (p Pool) sendOn(ctx context.Context, conn *sql.Conn, send func(context.Cont
 	if p.LibPQ {
 		defer severAtEnd(ctx, conn)()
 	} else {
-		defer conn.Close()
+		defer giveBack(ctx, conn)
 	}
 	return send(ctx, conn)
 }

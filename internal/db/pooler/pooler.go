@@ -15,7 +15,6 @@ package pooler
 import (
 	"cmp"
 	"context"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -95,16 +94,7 @@ func RouteOf(ctx context.Context, c Conn) (Route, error) {
 // LoginPID returns the process ID that a driver's connection has received with its login. It returns
 // 0 unless the driver is pgx.
 func LoginPID(driverConn any) uint32 {
-	pgx := connbudget.PgxConnOf(driverConn)
-	if pgx == nil {
-		return 0
-	}
-
-	getter := reflect.ValueOf(pgx).MethodByName("PgConn")
-	if !getter.IsValid() || getter.Type().NumIn() != 0 || getter.Type().NumOut() != 1 {
-		return 0
-	}
-	if login, ok := reflect.TypeAssert[interface{ PID() uint32 }](getter.Call(nil)[0]); ok {
+	if login, ok := connbudget.PgConnOf(driverConn).(interface{ PID() uint32 }); ok {
 		return login.PID()
 	}
 	return 0

@@ -141,6 +141,11 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]r
 		return nil, unfilled("the gap is older than the retention")
 	}
 
+	// A broker that has discarded a message acknowledges its repeat without a position.
+	if slices.ContainsFunc(rows, func(r row) bool { return r.at.Offset == 0 }) {
+		return nil, unfilled("the broker discarded a message before its position was recorded")
+	}
+
 	orderKnown := from == last.at
 	received := func(r row) bool {
 		earlier := orderKnown && r.precedes(*last)

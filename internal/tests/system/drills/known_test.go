@@ -176,6 +176,19 @@ var knownViolations = []knownViolation{
 		text: `\w+ logged ".*" (without a fault|in a clean stop): WARN .*Error 4031 \(HY000\): The client was disconnected by the server because of inactivity\..*`,
 	},
 
+	// G2: pgx reads from a silent connection for 15 s before it closes it, and the program's pgxpool
+	// counts it as acquired meanwhile. The drills attribute it to the library. At the stop, these are
+	// the two calls without a deadline that it cancels. Earlier, they are idle connections that have
+	// failed the pool's own ping, which only a hook of that pool could see.
+	{
+		cells: `(hapgx|pgxpool)/(silence|lost-host)`, law: laws.Guest, most: 1,
+		text: `the library has kept 2 connections on web\d after its stop`,
+	},
+	{
+		cells: `hapgx/silence`, law: laws.Guest, most: 2,
+		text: `the library held [2-4] connections of the application's pool on \w+, and its share is 1`,
+	},
+
 	// G2: A connection goes silent during a commit or a rollback, which MySQL's driver cannot
 	// interrupt. The work continues on another connection, but this one keeps its place in the pool
 	// until TCP gives up or the data source's readTimeout ends. A plain pool keeps it too.

@@ -177,9 +177,9 @@ var knownViolations = []knownViolation{
 	},
 
 	// G2: pgx reads from a silent connection for 15 s before it closes it, and the program's pgxpool
-	// counts it as acquired meanwhile. The drills attribute it to the library. At the stop, these are
-	// the two calls without a deadline that it cancels. Earlier, they are idle connections that have
-	// failed the pool's own ping, which only a hook of that pool could see.
+	// counts it as acquired meanwhile. The drills attribute it to the library. Those at the stop are
+	// probably the program's own calls without a deadline, and the others idle connections that have
+	// failed the pool's ping. Only a hook of that pool could see either.
 	{
 		cells: `(hapgx|pgxpool)/(silence|lost-host)`, law: laws.Guest, most: 1,
 		text: `the library has kept 2 connections on web\d after its stop`,

@@ -306,6 +306,21 @@ test("an ID that is used again is dropped only as the repeat of a gap", async (t
   assert.deepEqual(got, ["a", "b", "c", "d", "a2", "a3", "b", "c", "d"]);
 });
 
+for (const [count, repeated] of [[512, 0], [513, 513]]) {
+  test(`of ${count} messages that are published again after a gap, ${repeated} arrive twice`, async (t) => {
+    let offset = 0, delivered = 0;
+    const { say, accept } = await scripted(t, { topics: ["t"], onmessage: () => delivered++ });
+    const publishAll = () => {
+      for (let i = 0; i < count; i++) say({ type: "message", offset: ++offset, id: `m${i}`, data: i });
+    };
+    await accept();
+    publishAll();
+    say({ type: "gap", reason: "epoch_changed", offset });
+    publishAll();
+    assert.equal(delivered, count + repeated);
+  });
+}
+
 test("a subscription starts where the server's did, on the next connection", async (t) => {
   const got = [], rig = await scripted(t);
   rig.client.subscribe("t", { onmessage: (m) => got.push(m.id), onsubscribed: (s) => got.push(s.kind) });

@@ -10,27 +10,33 @@ import (
 const (
 	// RepeatWindow is how long a publisher may repeat a message: the hub's memory of publish IDs.
 	RepeatWindow = 5 * time.Minute
-	// maxRecent is how many message IDs of a topic are kept.
-	maxRecent = 128
+	// maxRecent is how many messages of a topic are remembered. An outbox can repeat a whole batch
+	// of 256 rows, and other messages can come in between.
+	maxRecent = 512
 )
 
 var seed = maphash.MakeSeed()
 
-// recent holds the latest messages by ID. After a gap, a message can arrive a second time: as a
+// recent remembers the latest messages. After a gap, a message can arrive a second time: as a
 // fill, or because its publisher repeated it. An ID can also be used again for another message.
+//
+// A hub has one for each topic of each EventSource, so it keeps only hashes.
 type recent struct {
-	ids    []string // a ring
-	oldest int
-	last   map[string]arrival
-	gaps   int // the number of gaps so far
-	losses int // gaps at which the hubs may have lost their memory of IDs
+	ring  []arrival // arrival n is at index n % maxRecent
+	count int64     // the number of arrivals so far
+	began time.Time // the time of the first
+
+	beforeGap  int64 // the count at the latest gap
+	beforeLoss int64 // the count at the latest gap at which the hubs may have lost their memory of IDs
+	// searchUntil is the count from which the ring holds no fill and nothing from before a gap, so
+	// that no message can be a repeat.
+	searchUntil int64
 }
 
 type arrival struct {
-	at           time.Time
-	sum          uint64 // the hash of the data
-	gaps, losses int    // the counts of recent when the message arrived
-	fill         bool
+	id, data uint64        // hashes
+	at       time.Duration // since recent.began
+	fill     bool
 }
 
 // IsLoss reports whether the hubs may have lost messages, and their memory of IDs, at a gap with
@@ -39,9 +45,10 @@ func IsLoss(reason string) bool { return reason != "ring_overrun" && reason != "
 
 // gap records a gap with this reason.
 func (r *recent) gap(reason string) {
-	r.gaps++
+	r.beforeGap = r.count
+	r.searchUntil = r.count + maxRecent
 	if IsLoss(reason) {
-		r.losses++
+		r.beforeLoss = r.count
 	}
 }
 
@@ -50,40 +57,57 @@ func (r *recent) repeats(f *frame.Server) bool {
 	if f.ID == "" {
 		return false
 	}
-
-	now := arrival{time.Now(), maphash.Bytes(seed, f.Data), r.gaps, r.losses, f.Type == frame.Fill}
-	before, known := r.last[f.ID]
-	if !known {
-		r.add(f.ID)
+	if r.count == 0 {
+		r.began = time.Now()
 	}
-	r.last[f.ID] = now
 
-	soon := now.at.Sub(before.at) < RepeatWindow
+	now := arrival{
+		id:   maphash.String(seed, f.ID),
+		data: maphash.Bytes(seed, f.Data),
+		at:   time.Since(r.began),
+		fill: f.Type == frame.Fill,
+	}
+	before, n, known := r.latest(now.id)
+	r.add(now)
+
+	soon := now.at-before.at < RepeatWindow
 	switch {
 	case !known:
 		return false
-	case soon && !before.fill && before.losses != now.losses:
+	case soon && !before.fill && n < r.beforeLoss:
 		return true // the hubs would have dropped it
-	case before.sum != now.sum:
+	case before.data != now.data:
 		return false // a fill can be of any age, so its ID alone does not identify it
 	case now.fill:
-		return before.gaps != now.gaps
+		return n < r.beforeGap
 	}
 	return soon && before.fill
 }
 
-// add puts an ID into the ring, in place of the oldest if it is full.
-func (r *recent) add(id string) {
-	if r.last == nil {
-		r.last = map[string]arrival{}
+// latest returns the latest arrival of an ID and its number, as long as a repeat is possible.
+func (r *recent) latest(id uint64) (a arrival, n int64, ok bool) {
+	if r.count >= r.searchUntil {
+		return arrival{}, 0, false
 	}
 
-	if len(r.ids) < maxRecent {
-		r.ids = append(r.ids, id)
-		return
+	for n := r.count - 1; n >= max(0, r.count-maxRecent); n-- {
+		if r.ring[n%maxRecent].id == id {
+			return r.ring[n%maxRecent], n, true
+		}
+	}
+	return arrival{}, 0, false
+}
+
+// add puts an arrival into the ring, in place of the oldest if it is full.
+func (r *recent) add(a arrival) {
+	if len(r.ring) < maxRecent {
+		r.ring = append(r.ring, a)
+	} else {
+		r.ring[r.count%maxRecent] = a
 	}
 
-	delete(r.last, r.ids[r.oldest])
-	r.ids[r.oldest] = id
-	r.oldest = (r.oldest + 1) % maxRecent
+	r.count++
+	if a.fill {
+		r.searchUntil = r.count + maxRecent
+	}
 }

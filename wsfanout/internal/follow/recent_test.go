@@ -2,6 +2,7 @@ package follow_test
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,8 +14,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
-// In a script, each word is a gap with an optional reason, a wait of seven minutes, 128 other
-// messages, or a message or fill of one ID with its data. A leading minus marks a duplicate.
+// In a script, each word is a gap with an optional reason, a wait of seven minutes, a number of
+// other messages, or a message or fill of one ID with its data. A leading minus marks a duplicate.
 func TestRepeats(t *testing.T) {
 	for _, script := range []string{
 		"message:a message:a",
@@ -31,7 +32,14 @@ func TestRepeats(t *testing.T) {
 		"message:a wait gap fill:b",
 		"gap fill:a fill:a -message:a",
 		"gap fill:a wait message:a",
-		"message:a others gap message:a",
+		"message:a others:511 gap -message:a",
+		"message:a others:512 gap message:a",
+		"message:a gap others:511 -message:a",
+		"message:a gap others:512 message:a",
+		"others:700 message:a others:400 gap -message:a",
+		"message:a gap:slow others:511 -fill:a",
+		"gap others:700 fill:a others:511 -message:a",
+		"gap fill:a others:512 message:a",
 	} {
 		t.Run(script, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -59,8 +67,10 @@ func TestRepeats(t *testing.T) {
 					case frame.Gap:
 						take(frame.Server{Type: kind, Reason: data}, want)
 					case "others":
-						for i := range 128 {
-							take(frame.Server{Type: frame.Message, ID: fmt.Sprint(i)}, want)
+						n, err := strconv.Atoi(data)
+						require.NoError(t, err)
+						for range n {
+							take(frame.Server{Type: frame.Message, ID: fmt.Sprint(offset)}, want)
 						}
 					default:
 						take(frame.Server{Type: kind, ID: "order", Data: []byte(data)}, want)

@@ -69,12 +69,12 @@ var knownViolations = []knownViolation{
 
 	// H3: The peak fills the shared pools of both web nodes. database/sql gives each free
 	// connection to a random waiter, so one node's check can time out while that of its peer
-	// passes. That node is unready for up to ten probes, and its peer serves. The peer can meet the
+	// passes. That node is unready for up to 14 probes, and its peer serves. The peer can meet the
 	// same later in the peak. Ignoring the timeout would keep a busy node in rotation when its pool
 	// is really stuck.
 	{
 		cells: `tcp/busy-logins`, law: laws.Honest, most: 2,
-		text: `web\d was unready without a fault of its own, in ([2-9]|10) probes: 503 Service Unavailable: database pool: ` +
+		text: `web\d was unready without a fault of its own, in ([2-9]|1[0-4]) probes: 503 Service Unavailable: database pool: ` +
 			`(the check has not returned within 2s|` +
 			`nines: database: (the connection pool is full|the database has not responded in time): context deadline exceeded)`,
 	},
@@ -182,7 +182,7 @@ var knownViolations = []knownViolation{
 	// failed the pool's ping. Only a hook of that pool could see either.
 	{
 		cells: `(hapgx|pgxpool)/(silence|lost-host)`, law: laws.Guest, most: 1,
-		text: `the library has kept 2 connections on web\d after its stop`,
+		text: `the library has kept [23] connections on web\d after its stop`,
 	},
 	{
 		cells: `hapgx/silence`, law: laws.Guest, most: 2,

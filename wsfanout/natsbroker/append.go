@@ -54,6 +54,24 @@ func (l *load) add(n int) int {
 
 // Append implements wsfanout.Broker.
 func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint64, data []byte) (e wsfanout.Entry, again bool, err error) {
+	e, again, err = b.appendOne(ctx, store, topic, id, after, data)
+	if errors.Is(err, errFormerStore) {
+		b.repeating.Store(topic, true)
+		return b.appendOne(ctx, store, topic, id+"\x00"+store, after, data)
+	}
+
+	if err == nil && !again {
+		b.repeating.Delete(topic)
+	}
+	return e, again, err
+}
+
+// errFormerStore means that the stream knows an ID from one of its former stores, whose entries no
+// subscriber can read.
+var errFormerStore = errors.New("natsbroker: the ID belongs to a former store")
+
+// appendOne is Append, except that it returns errFormerStore for such an ID.
+func (b *Broker) appendOne(ctx context.Context, store, topic, id string, after uint64, data []byte) (e wsfanout.Entry, again bool, err error) {
 	ack, err := b.publish(ctx, store, topic, []string{id}, after, [][]byte{data})
 	if err != nil {
 		return e, false, appendError(topic, err)
@@ -68,9 +86,8 @@ func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint
 		return e, false, appendError(topic, err)
 	}
 
-	// The stream also knows the IDs of its former stores, whose entries no subscriber can read.
 	if first.Seq != 0 && prefixOf(first.Subject) != b.storeSubject(store, "") {
-		return b.Append(ctx, store, topic, id+"\x00"+store, after, data)
+		return e, false, errFormerStore
 	}
 	return wsfanout.Entry{Number: ack.Sequence, Data: first.Data}, true, nil
 }
@@ -79,7 +96,7 @@ func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint
 func (b *Broker) AppendBatch(ctx context.Context, store, topic string, ids []string, after uint64, data [][]byte) (n int, last uint64, err error) {
 	state := b.state()
 	least := 2
-	if !state.batches {
+	if _, repeating := b.repeating.Load(topic); repeating || !state.batches {
 		return 0, 0, nil
 	}
 

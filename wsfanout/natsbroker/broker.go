@@ -38,6 +38,10 @@ type Broker struct {
 	// maxPayload caches Conn.MaxPayload, which waits while the connection dials or a write blocks.
 	maxPayload atomic.Int64
 
+	// repeating has the topics whose latest append had an ID of a former store. The next ones probably
+	// do too, so the server would refuse their batches.
+	repeating sync.Map
+
 	mu     sync.Mutex
 	stream streamState
 	follow map[*follower]struct{}

@@ -2,6 +2,8 @@ package natsbroker_test
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -54,6 +56,57 @@ func TestIDOfAFormerStoreIsAppendedOnceMore(t *testing.T) {
 	require.Equal(t, want, e)
 	require.True(t, again)
 	require.Equal(t, []wsfanout.Entry{want}, logOf(t, b, former).Entries)
+}
+
+// appendAll appends IDs to the topic "room" as a hub does, and returns the number of batches.
+func appendAll(t *testing.T, b *natsbroker.Broker, store string, ids []string) (batches int) {
+	t.Helper()
+	var after uint64
+	if l := logOf(t, b, ""); len(l.Entries) > 0 {
+		after = l.Entries[0].Number
+	}
+
+	for len(ids) > 0 {
+		data := slices.Repeat([][]byte{[]byte("data")}, len(ids))
+		n, last, err := b.AppendBatch(timing.Context(t), store, "room", ids, after, data)
+		require.NoError(t, err)
+		if n > 0 {
+			batches++
+			ids, after = ids[n:], last
+			continue
+		}
+
+		e, again, err := b.Append(timing.Context(t), store, "room", ids[0], after, data[0])
+		require.NoError(t, err)
+		require.False(t, again)
+		ids, after = ids[1:], e.Number
+	}
+	return batches
+}
+
+func TestRepeatsOfAFormerStoreTakeFewRequestsEach(t *testing.T) {
+	t.Parallel()
+	const repeated = 64
+	var ids []string
+	for i := range 2 * repeated {
+		ids = append(ids, fmt.Sprint(i))
+	}
+
+	dir, port := t.TempDir(), freePort(t)
+	s := serve(t, dir, port, true)
+	nc := connect(t, s)
+	b := open(t, natsbroker.Config{Conn: nc})
+	former := logOf(t, b, "").ID
+	appendAll(t, b, former, ids[:repeated])
+
+	s.Shutdown()
+	s.WaitForShutdown()
+	serve(t, dir, port, true)
+	store := logOf(t, b, former).ID
+
+	sent := nc.Stats().OutMsgs
+	require.Equal(t, 1, appendAll(t, b, store, ids), "the new IDs form a batch again")
+	require.Less(t, nc.Stats().OutMsgs-sent, uint64(12*repeated))
 }
 
 // A pausingContext calls pause when its deadline is read, as an append does just before it sends.

@@ -47,6 +47,7 @@ func (b *Broker) recordState(info *jetstream.StreamInfo) {
 	b.stream = s
 	b.mu.Unlock()
 	if changed {
+		b.repeating.Clear()
 		b.reportLossToAll()
 	}
 }

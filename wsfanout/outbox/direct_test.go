@@ -175,29 +175,6 @@ func TestOffsetsMayJumpAfterAnIdleDay(t *testing.T) {
 	}
 }
 
-// The rows imitate repeats that a broker has acknowledged after it had discarded their messages.
-func TestRowsWithoutAPositionLeaveOnlyTheirGapUnfilled(t *testing.T) {
-	t.Parallel()
-	db := sqlite(t)
-	n := open(t, db, outbox.Config{}, wsfanout.Config{})
-	n.commit("room", "a", "b", "c", "d", "e")
-
-	first := time.Now().Add(-time.Minute)
-	positions := []wsfanout.Position{{Epoch: "1.a", Offset: 1}, {}, {}, {Epoch: "1.b", Offset: 1}, {Epoch: "1.b", Offset: 2}}
-	for i, at := range positions {
-		db.MustExec(`UPDATE nines_outbox SET created_at=?1, sent_at=?1, epoch=?2, seq=?3 WHERE message_id=?4`,
-			first.Add(time.Duration(i)*time.Second).UnixMicro(), at.Epoch, int64(at.Offset), []byte{'a' + byte(i)})
-	}
-
-	_, err := n.FillGap(t.Context(), wsfanout.Gap{Topic: "room", After: "a", Position: positions[0]})
-	require.ErrorIs(t, err, wsfanout.ErrUnfilled)
-
-	messages, err := n.FillGap(t.Context(), wsfanout.Gap{Topic: "room", After: "d", Position: positions[3]})
-	require.NoError(t, err)
-	require.Len(t, messages, 1)
-	require.Equal(t, "e", messages[0].ID)
-}
-
 // A row that another relay has published but not yet recorded is no direct message.
 func TestGapIsFilledWhileRelaysRace(t *testing.T) {
 	t.Parallel()

@@ -141,17 +141,16 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]r
 		return nil, unfilled("the gap is older than the retention")
 	}
 
-	// A broker that has discarded a message acknowledges its repeat without a position.
-	if slices.ContainsFunc(rows, func(r row) bool { return r.at.Offset == 0 }) {
-		return nil, unfilled("the broker discarded a message before its position was recorded")
-	}
-
 	orderKnown := from == last.at
 	received := func(r row) bool {
 		earlier := orderKnown && r.precedes(*last)
-		return earlier || r.at == last.at
+		return earlier || (r.at == last.at && !r.lacksPosition())
 	}
-	rows = inLogOrder(slices.DeleteFunc(rows, received))
+	rows = slices.DeleteFunc(rows, received)
+	if slices.ContainsFunc(rows, row.lacksPosition) {
+		return nil, unfilled("the broker discarded a message before its position was recorded")
+	}
+	rows = inLogOrder(rows)
 
 	end := cursor.EndOf(ctx)
 	err = checkOffsets(gap, last, rows, wsfanout.Position{Epoch: end.Epoch.String(), Offset: end.Offset}, now)
@@ -214,12 +213,18 @@ func (o *Outbox) fillStart(ctx context.Context, gap wsfanout.Gap, last *row) (ws
 	return wsfanout.Position{}, o.checkNotReused(ctx, gap, last)
 }
 
+// lacksPosition reports whether a sent row has no position. A broker that has discarded a message
+// acknowledges its repeat without one.
+func (r row) lacksPosition() bool { return r.at.Offset == 0 }
+
 // precedes reports whether r is known to have been published before another sent row of its topic.
 // A relay records a row no later than in the same step as those that follow it.
 func (r row) precedes(other row) bool {
 	switch lead := time.Duration(other.sentAt-r.sentAt) * time.Microsecond; {
 	case lead < 0:
 		return false
+	case r.lacksPosition():
+		return lead > 0 || r.id < other.id
 	case r.at.Offset < other.at.Offset: // Offsets continue across a failover.
 		return true
 	case lead == 0 || r.at.Epoch == other.at.Epoch:

@@ -28,12 +28,13 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 		return page, fmt.Errorf("outbox: history: waiting for other reads: %w", ctx.Err())
 	}
 
-	rows, found, err := o.table.listBeside(ctx, q)
+	listed, found, err := o.table.listBeside(ctx, q)
 	if err != nil {
 		return page, fmt.Errorf("outbox: history: %w", err)
 	}
-	rows = inLogOrder(rows)
+	rows := inLogOrder(slices.DeleteFunc(slices.Clone(listed), row.lacksPosition))
 	if q.Back {
+		slices.Reverse(listed)
 		slices.Reverse(rows)
 	}
 
@@ -48,6 +49,12 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	}
 	page.Found = found
 	page.More = len(keys) < len(rows)
+
+	// Clients page by position, so a row without one is missing from the page that passes it.
+	if i := slices.IndexFunc(listed, row.lacksPosition); i >= 0 {
+		inPage := func(r row) bool { return slices.Contains(keys, r.rowKey) }
+		page.Gap = !page.More || slices.ContainsFunc(listed[i:], inPage)
+	}
 	if len(keys) == 0 {
 		return page, nil
 	}

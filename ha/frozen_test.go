@@ -101,6 +101,9 @@ func TestEveryCallFailsOnAFrozenPool(t *testing.T) {
 		runner := must(app.Jobs(nil))
 		files := must(app.Files(ctx, nil))
 		box := must(app.Outbox(ctx, nil))
+		if !timing.Long() { // A stall delays the verdict on the pool, but not the timeout of Flush.
+			stretch.Timeouts(box)
+		}
 		mutex := must(app.Mutex("m", nil))
 		ones := must(ha.Cache(app, cache.Config[int]{Name: "ones", Load: func(ctx context.Context, _ string) (n int, err error) {
 			err = app.DB().QueryRowContext(ctx, "SELECT 1").Scan(&n)

@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/part/stretch"
+	"github.com/nines-go/nines/internal/sched/backoff"
 	"github.com/nines-go/nines/internal/testrig/faultnet"
 	"github.com/nines-go/nines/internal/testrig/lab"
 	"github.com/nines-go/nines/internal/testrig/skip"
@@ -62,6 +63,21 @@ func (s *site) workerOn(pool *sql.DB, parts ...any) (app *ha.App, stop func() er
 	return app, stop
 }
 
+// withRunningTime is like context.WithTimeout, except that a stall of the process counts as one tick.
+func withRunningTime(parent context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	const tick = 100 * time.Millisecond
+	ctx, cancel := context.WithCancel(parent)
+	go func() {
+		defer cancel()
+		for range limit / tick {
+			if backoff.Sleep(ctx, tick) != nil {
+				return
+			}
+		}
+	}()
+	return ctx, cancel
+}
+
 // readFor runs queries from several goroutines, and returns the number of those that failed.
 func readFor(t *testing.T, pool *sql.DB, readers int, period time.Duration) int64 {
 	var failed, slow, all atomic.Int64
@@ -70,7 +86,7 @@ func readFor(t *testing.T, pool *sql.DB, readers int, period time.Duration) int6
 		reading.Go(func() {
 			for end := time.Now().Add(period); time.Now().Before(end); all.Add(1) {
 				began := time.Now()
-				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				ctx, cancel := withRunningTime(t.Context(), 2*time.Second)
 				if pool.QueryRowContext(ctx, `SELECT 1`).Scan(new(int)) != nil {
 					failed.Add(1)
 				}

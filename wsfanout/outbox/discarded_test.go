@@ -15,9 +15,9 @@ import (
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
-// recordSteps imitates a relay. Each word of steps is recorded at once, and each letter is the ID of
-// a row at the next offset. A capital stands for a repeat that a broker has acknowledged without a
-// position, because it had discarded the message. It returns the true positions.
+// recordSteps imitates a relay. Each word of steps is recorded at once, and each letter is the ID
+// of a row at the next offset. A capital stands for a repeat that a broker has acknowledged without
+// a position, because it had discarded the message. It returns the true positions.
 func recordSteps(n *node, steps string) map[string]wsfanout.Position {
 	positions := map[string]wsfanout.Position{}
 	began := time.Now().Add(-time.Minute)

@@ -63,7 +63,7 @@ func (s *site) workerOn(pool *sql.DB, parts ...any) (app *ha.App, stop func() er
 	return app, stop
 }
 
-// withRunningTime is like context.WithTimeout, except that a stall of the process counts as one tick.
+// withRunningTime is like context.WithTimeout, but a stall of the process counts as one tick.
 func withRunningTime(parent context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	const tick = 100 * time.Millisecond
 	ctx, cancel := context.WithCancel(parent)

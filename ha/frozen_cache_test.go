@@ -19,10 +19,12 @@ import (
 
 // The load begins beside a free connection, so only the callers that share it can end the freeze. The
 // load itself is never canceled.
+//
+// The test needs SQLite. On a database server, the cache is emptied at the first response of its
+// watch for failovers, and a later caller then shares no earlier load.
 func TestCallersOfASharedLoadFailOnAFrozenPool(t *testing.T) {
 	t.Parallel()
-	driver, dsn := lab.Database(t)
-	app, ctx := connect(t, driver, dsn, nil), timing.Context(t)
+	app, ctx := connect(t, "sqlite", sqliteFile(t), nil), timing.Context(t)
 	app.DB().SetMaxOpenConns(4)
 
 	loading, full := make(chan struct{}), make(chan struct{})

@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/outbox"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
 // recordSteps imitates a relay. Each word of steps is recorded at once, and each letter is the ID
@@ -68,6 +69,28 @@ func TestRowsWithoutAPositionLeaveOnlyTheirGapUnfilled(t *testing.T) {
 	}
 }
 
+// pagesOf returns the IDs of each page of the history, and an exclamation mark for its gap.
+func pagesOf(t *testing.T, l *wsfanouttest.Listener, o client.HistoryOptions) (all []string) {
+	for {
+		page, err := l.History(timing.Context(t), "room", &o)
+		require.NoError(t, err)
+		text := strings.Join(idsOf(page.Messages), "")
+		if page.Gap {
+			text += "!"
+		}
+		all = append(all, text)
+
+		switch {
+		case !page.More:
+			return all
+		case o.After != nil:
+			o.After = &page.Next
+		default:
+			o.Before = &page.Next
+		}
+	}
+}
+
 func TestHistoryReportsRowsWithoutAPositionAsAGap(t *testing.T) {
 	t.Parallel()
 	for engine, create := range lab.Dialects() {
@@ -78,28 +101,7 @@ func TestHistoryReportsRowsWithoutAPositionAsAGap(t *testing.T) {
 			n := open(t, db, outbox.Config{History: true}, wsfanout.Config{})
 			recordSteps(n, "ab c DEf gh")
 			l := n.listen("other")
-
-			// pages returns the IDs of each page, and an exclamation mark for its gap.
-			pages := func(o client.HistoryOptions) (all []string) {
-				for {
-					page, err := l.History(timing.Context(t), "room", &o)
-					require.NoError(t, err)
-					text := strings.Join(idsOf(page.Messages), "")
-					if page.Gap {
-						text += "!"
-					}
-					all = append(all, text)
-
-					switch {
-					case !page.More:
-						return all
-					case o.After != nil:
-						o.After = &page.Next
-					default:
-						o.Before = &page.Next
-					}
-				}
-			}
+			pages := func(o client.HistoryOptions) []string { return pagesOf(t, l, o) }
 
 			start := &client.Position{}
 			require.Equal(t, []string{"abcfgh!"}, pages(client.HistoryOptions{}))
@@ -109,6 +111,32 @@ func TestHistoryReportsRowsWithoutAPositionAsAGap(t *testing.T) {
 
 			// A hub reads one more message backwards, so it also sees a gap right before the page.
 			require.Equal(t, []string{"fgh!", "abc!"}, pages(client.HistoryOptions{Limit: 3}))
+		})
+	}
+}
+
+func TestHistoryContinuesPastManyRowsWithoutAPosition(t *testing.T) {
+	t.Parallel()
+	for engine, create := range lab.Dialects() {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			db := sqlx.MustOpen(create(t))
+			defer db.Close()
+			n := open(t, db, outbox.Config{History: true}, wsfanout.Config{})
+			recordSteps(n, "ab c D ef gh")
+
+			// The row D becomes 1,024 rows, which is four batches of the relay.
+			for range 10 {
+				db.MustExec(`INSERT INTO nines_outbox (topic, message_id, data, created_at, sent_at, epoch, seq)
+					SELECT topic, message_id, data, created_at, sent_at, epoch, seq FROM nines_outbox WHERE seq=0`)
+			}
+
+			l, start := n.listen("other"), &client.Position{}
+			require.Equal(t, []string{"abcefgh!"}, pagesOf(t, l, client.HistoryOptions{}))
+			require.Equal(t, []string{"abcefgh!"}, pagesOf(t, l, client.HistoryOptions{After: start}))
+			require.Equal(t, []string{"gh", "ef!", "bc!", "a"}, pagesOf(t, l, client.HistoryOptions{Limit: 2}))
+			require.Equal(t, []string{"ab", "ce!", "fg", "h"}, pagesOf(t, l, client.HistoryOptions{Limit: 2, After: start}))
+			require.Equal(t, []string{"abc", "efg!", "h"}, pagesOf(t, l, client.HistoryOptions{Limit: 3, After: start}))
 		})
 	}
 }

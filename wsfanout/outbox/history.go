@@ -28,13 +28,12 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 		return page, fmt.Errorf("outbox: history: waiting for other reads: %w", ctx.Err())
 	}
 
-	listed, found, err := o.table.listBeside(ctx, q)
+	listed, err := o.table.listBeside(ctx, q)
 	if err != nil {
 		return page, fmt.Errorf("outbox: history: %w", err)
 	}
-	rows := inLogOrder(slices.DeleteFunc(slices.Clone(listed), row.lacksPosition))
+	rows := inLogOrder(listed.rows)
 	if q.Back {
-		slices.Reverse(listed)
 		slices.Reverse(rows)
 	}
 
@@ -47,13 +46,13 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 		}
 		keys = append(keys, r.rowKey)
 	}
-	page.Found = found
+	page.Found = listed.found
 	page.More = len(keys) < len(rows)
 
 	// Clients page by position, so a row without one is missing from the page that passes it.
-	if i := slices.IndexFunc(listed, row.lacksPosition); i >= 0 {
-		inPage := func(r row) bool { return slices.Contains(keys, r.rowKey) }
-		page.Gap = !page.More || slices.ContainsFunc(listed[i:], inPage)
+	if missing := listed.missing; missing != nil {
+		beyond := func(r row) bool { return r.recordedBefore(*missing) == q.Back }
+		page.Gap = !page.More || slices.ContainsFunc(rows[:len(keys)], beyond)
 	}
 	if len(keys) == 0 {
 		return page, nil
@@ -80,10 +79,21 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	return page, nil
 }
 
-// listBeside lists the sent rows next to q.From, without payloads and in the order in which they were
-// recorded. That order differs a little from the log's, so it lists a batch more than q.Limit. It
-// also reports whether a row has the position itself.
-func (t table) listBeside(ctx context.Context, q archive.Query) (rows []row, found bool, err error) {
+// recordedBefore reports whether r precedes another sent row in the order of the topic's index.
+func (r row) recordedBefore(other row) bool {
+	return r.sentAt < other.sentAt || (r.sentAt == other.sentAt && r.id < other.id)
+}
+
+// A neighborhood describes the sent rows next to a position, without their payloads.
+type neighborhood struct {
+	rows    []row // those that have a position, in the order in which they were recorded
+	missing *row  // the nearest of those that have none, or nil
+	found   bool  // a row has the position itself
+}
+
+// listBeside lists the sent rows next to q.From. The order in which they were recorded differs a
+// little from the log's, so it lists a batch more than q.Limit.
+func (t table) listBeside(ctx context.Context, q archive.Query) (n neighborhood, err error) {
 	sent := `topic=` + t.literal(q.Topic) + ` AND sent_at>0`
 	where := sent
 	order := ` ORDER BY sent_at, id`
@@ -99,17 +109,17 @@ func (t table) listBeside(ctx context.Context, q archive.Query) (rows []row, fou
 		args = []any{q.From.Epoch, int64(q.From.Offset)}
 		near, err := t.first(ctx, sent+` AND epoch=? AND seq<=? ORDER BY sent_at DESC, id DESC`, args...)
 		if err != nil {
-			return nil, false, err
+			return n, err
 		}
 		if near == nil {
 			near, err = t.first(ctx, sent+` AND epoch=? ORDER BY sent_at, id`, q.From.Epoch)
 		} else if near.at.Offset == q.From.Offset {
-			found = true
+			n.found = true
 		} else {
-			found, err = t.hasPosition(ctx, q.Topic, 1, wsfanout.Position{Epoch: q.From.Epoch, Offset: q.From.Offset})
+			n.found, err = t.hasPosition(ctx, q.Topic, 1, wsfanout.Position{Epoch: q.From.Epoch, Offset: q.From.Offset})
 		}
 		if err != nil {
-			return nil, false, err
+			return n, err
 		}
 
 		if near == nil {
@@ -122,9 +132,18 @@ func (t table) listBeside(ctx context.Context, q archive.Query) (rows []row, fou
 		}
 	}
 
-	rows, err = t.read(ctx, where+order, q.Limit+batchSize, 0, args...)
-	if q.Back {
-		slices.Reverse(rows)
+	n.rows, err = t.read(ctx, where+order, q.Limit+batchSize, 0, args...)
+	if err != nil {
+		return n, err
 	}
-	return rows, found, err
+
+	// Rows without a position are rare, but any number of them can follow each other.
+	if i := slices.IndexFunc(n.rows, row.lacksPosition); i >= 0 {
+		n.missing = new(n.rows[i])
+		n.rows, err = t.read(ctx, where+` AND seq>0`+order, q.Limit+batchSize, 0, args...)
+	}
+	if q.Back {
+		slices.Reverse(n.rows)
+	}
+	return n, err
 }

@@ -140,3 +140,32 @@ func TestHistoryContinuesPastManyRowsWithoutAPosition(t *testing.T) {
 		})
 	}
 }
+
+func TestHistoryReportsRowsWithoutAPositionBeforeADirectMessage(t *testing.T) {
+	t.Parallel()
+	retainsOne := func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: 1000} }
+	for engine, create := range lab.Dialects() {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			db := sqlx.MustOpen(create(t))
+			defer db.Close()
+			n := open(t, db, outbox.Config{History: true}, wsfanout.Config{Topic: retainsOne})
+			n.deliver("room", "a", "b", "c", "D")
+
+			// The hub retains only the last of these.
+			large := []byte(strings.Repeat("x", 600))
+			for _, id := range []string{"w", "x"} {
+				_, err := n.Hub.Publish(timing.Context(t), "room", large, &wsfanout.PublishOptions{ID: id})
+				require.NoError(t, err)
+			}
+
+			l := n.listen("other")
+			require.Equal(t, []string{"abcDx"}, pagesOf(t, l, client.HistoryOptions{}))
+
+			db.MustExec(`UPDATE nines_outbox SET epoch='', seq=0 WHERE seq=4`)
+			require.Equal(t, []string{"abcx!"}, pagesOf(t, l, client.HistoryOptions{}))
+			require.Equal(t, []string{"cx!", "ab"}, pagesOf(t, l, client.HistoryOptions{Limit: 2}))
+			require.Equal(t, []string{"abcx!"}, pagesOf(t, l, client.HistoryOptions{After: &client.Position{}}))
+		})
+	}
+}

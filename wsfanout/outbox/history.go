@@ -126,8 +126,15 @@ func (t table) listBeside(ctx context.Context, q archive.Query) (n neighborhood,
 			where = where + ` AND epoch<>?`
 			args = args[:1]
 		} else {
-			where += fmt.Sprintf(` AND (epoch=? AND seq%[1]s? OR epoch<>? AND (sent_at%[1]s%[2]d
-				OR sent_at=%[2]d AND id%[1]s%[3]d))`, side, near.sentAt, near.id)
+			beside := fmt.Sprintf(`epoch=? AND seq%[1]s? OR epoch<>? AND (sent_at%[1]s%[2]d
+				OR sent_at=%[2]d AND id%[1]s%[3]d)`, side, near.sentAt, near.id)
+
+			// A broker discards its oldest messages first. All rows without a position therefore
+			// precede a retained direct message, including those that follow near.
+			if q.Back && !n.found {
+				beside += ` OR seq=0`
+			}
+			where += ` AND (` + beside + `)`
 			args = append(args, q.From.Epoch)
 		}
 	}

@@ -49,7 +49,8 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	page.Found = listed.found
 	page.More = len(keys) < len(rows)
 
-	// Clients page by position, so a row without one is missing from the page that passes it.
+	// Clients page by position, so a row without one is left out. The page that passes it in the
+	// order of recording reports the gap. Overlapping transactions can make that the wrong page.
 	if missing := listed.missing; missing != nil {
 		beyond := func(r row) bool { return r.recordedBefore(*missing) == q.Back }
 		page.Gap = !page.More || slices.ContainsFunc(rows[:len(keys)], beyond)
@@ -91,8 +92,8 @@ type neighborhood struct {
 	found   bool  // a row has the position itself
 }
 
-// listBeside lists the sent rows next to q.From. The order in which they were recorded differs a
-// little from the log's, so it lists a batch more than q.Limit.
+// listBeside lists the sent rows next to q.From. Unless IDs repeat, the order in which they were
+// recorded differs only a little from the log's, so it lists a batch more than q.Limit.
 func (t table) listBeside(ctx context.Context, q archive.Query) (n neighborhood, err error) {
 	sent := `topic=` + t.literal(q.Topic) + ` AND sent_at>0`
 	where := sent

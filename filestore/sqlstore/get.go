@@ -67,12 +67,14 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 func (d *driver) ListAfter(
 	ctx context.Context, prefix, delimiter, after string,
 ) iter.Seq2[filestore.Object, error] {
-	const firstPage, laterPage = 256, 2048
+	// A large page follows one whose entries have at most smallFolder rows on average. Otherwise most
+	// of it might lie in one folder.
+	const smallPage, largePage, smallFolder = 256, 2048, 32
 	// beyond follows all names that start with a prefix.
 	beyond := func(prefix string) string { return prefix + strings.Repeat("\xff", filestore.MaxKey) }
 
 	return func(yield func(filestore.Object, error) bool) {
-		for from, pageSize := max(prefix, after+"\x00"), firstPage; ; {
+		for from, pageSize := max(prefix, after+"\x00"), smallPage; ; {
 			page, err := query(ctx, d.db, scanRow,
 				selectRows+`NULL FROM nines_files WHERE name>=? AND name<=? ORDER BY name LIMIT ?`,
 				[]byte(from), []byte(beyond(prefix)), pageSize)
@@ -81,6 +83,7 @@ func (d *driver) ListAfter(
 				return
 			}
 
+			entries := 0
 			for _, r := range page {
 				if r.Key < from {
 					continue // Its folder has been yielded.
@@ -95,13 +98,15 @@ func (d *driver) ListAfter(
 				if !yield(r.Object, nil) {
 					return
 				}
+				entries++
 			}
 
 			if len(page) < pageSize {
 				return
 			}
-			if delimiter == "" { // Otherwise most of a page may lie in one folder.
-				pageSize = laterPage
+			pageSize = smallPage
+			if len(page) <= entries*smallFolder {
+				pageSize = largePage
 			}
 		}
 	}

@@ -17,6 +17,10 @@ const renameOnPostgres = `WITH gone AS (DELETE FROM nines_files
 	INSERT INTO nines_files (name,version,size,sha256,modified_us,attributes,content)
 	SELECT $2,version,size,sha256,{now},attributes,content FROM gone` + onConflictReplace
 
+// renameOnMySQL is that transaction for a new name that is free.
+const renameOnMySQL = `UPDATE nines_files f LEFT JOIN nines_file_versions v ON v.version=f.version
+	SET f.name=?,f.modified_us={now},v.name=? WHERE f.name=?`
+
 // Rename gives a file's row another name. Its version's row must get that name in the same
 // transaction, or the sweep would take the chunks for unused; see isNamed. The file gets a new time,
 // because it may replace a newer one that a client has cached.
@@ -26,34 +30,41 @@ func (d *driver) Rename(ctx context.Context, from, to string) error {
 	}
 	defer d.noteChange(ctx)
 
-	if d.db.Dialect == dialect.Postgres {
-		moved, err := d.db.decide(ctx, func(ctx context.Context, q expiring.Querier) (bool, error) {
-			return d.db.affects(ctx, q, renameOnPostgres, []byte(from), []byte(to))
+	inOneStatement := func(statement string, args ...any) (bool, error) {
+		return d.db.decide(ctx, func(ctx context.Context, q expiring.Querier) (bool, error) {
+			return d.db.affects(ctx, q, statement, args...)
 		})
-		if err != nil || moved {
-			return err
-		}
 	}
 
-	// On MySQL, deleting a missing row locks a gap, and moves to neighboring names would deadlock.
-	for _, replace := range []bool{d.db.Dialect != dialect.MySQL, true} {
-		_, err := d.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
-			return true, d.db.Transact(ctx, func(q expiring.Querier) error {
-				return d.renameInTx(ctx, q, []byte(from), []byte(to), replace)
-			})
-		})
+	switch d.db.Dialect {
+	case dialect.Postgres:
+		if moved, err := inOneStatement(renameOnPostgres, []byte(from), []byte(to)); err != nil || moved {
+			return err
+		}
+	case dialect.MySQL: // Deleting a missing row locks a gap, and moves to neighboring names would deadlock.
+		moved, err := inOneStatement(renameOnMySQL, []byte(to), []byte(to), []byte(from))
+		if err == nil && !moved {
+			return fs.ErrNotExist
+		}
 		if !dialect.Is(err, dialect.Duplicate) {
 			return err
 		}
 	}
-	return errors.ErrUnsupported // Another writer has just created to again.
+
+	_, err := d.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
+		return true, d.db.Transact(ctx, func(q expiring.Querier) error {
+			return d.renameInTx(ctx, q, []byte(from), []byte(to))
+		})
+	})
+	if dialect.Is(err, dialect.Duplicate) {
+		return errors.ErrUnsupported // Another writer has just created to again.
+	}
+	return err
 }
 
-func (d *driver) renameInTx(ctx context.Context, q expiring.Querier, from, to []byte, replace bool) error {
-	if replace {
-		if _, err := d.db.affects(ctx, q, `DELETE FROM nines_files WHERE name=?`, to); err != nil {
-			return err
-		}
+func (d *driver) renameInTx(ctx context.Context, q expiring.Querier, from, to []byte) error {
+	if _, err := d.db.affects(ctx, q, `DELETE FROM nines_files WHERE name=?`, to); err != nil {
+		return err
 	}
 
 	moved, err := d.db.affects(ctx, q, `UPDATE nines_files SET name=?,modified_us={now} WHERE name=?`, to, from)

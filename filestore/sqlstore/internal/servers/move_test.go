@@ -90,7 +90,7 @@ func TestMoveThatWaitsBlocksNoOtherNewName(t *testing.T) {
 
 	moved := make(chan error, 1)
 	go func() { moved <- s.Move(t.Context(), "from", "to1") }()
-	awaitRows(t, db, `information_schema.processlist WHERE db=DATABASE() AND info LIKE 'UPDATE%SET name=%'`, 1)
+	awaitRows(t, db, `information_schema.processlist WHERE db=DATABASE() AND info LIKE 'UPDATE%nines_files%'`, 1)
 	expiringtest.Exec(t, db, `SET STATEMENT innodb_lock_wait_timeout=0 FOR
 		INSERT INTO nines_files VALUES ('to2','v',0,'',0,'','')`)
 
@@ -113,5 +113,27 @@ func TestRemovePrefixDeletesSeveralBatches(t *testing.T) {
 		require.EqualValues(t, 201, n)
 		require.Equal(t, 1, expiringtest.Count(t, db, `nines_files`))
 		requireContent(t, s, "older", []byte("kept"))
+	})
+}
+
+func TestSweepKeepsAFileThatMovesToAFreeName(t *testing.T) {
+	onServers(t, func(t *testing.T, db *nines.DB) {
+		s := open(t, db)
+		content := random(chunk + 1)
+		write(t, s, "from", content)
+		write(t, s, "small", []byte("x"))
+		write(t, s, "gone", content)
+		require.NoError(t, s.Delete(t.Context(), "gone"))
+
+		require.NoError(t, s.Move(t.Context(), "from", "k"))
+		require.NoError(t, s.Move(t.Context(), "small", "little"))
+		require.NoError(t, s.Close())
+
+		sweepUntil(t, db, versionsOfFiles+` AND expires_us IS NOT NULL`, 1)
+		expireLeases(t, db)
+		sweepUntil(t, db, versionsOfFiles, 1)
+		s = open(t, db)
+		requireContent(t, s, "k", content)
+		requireContent(t, s, "little", []byte("x"))
 	})
 }

@@ -38,3 +38,49 @@ func TestOneStatementGivesEachOfManyJobsItsOwnOutput(t *testing.T) {
 		require.EqualValues(t, n-2, b.number(`SELECT count(*) FROM nines_jobs WHERE output=id::text`))
 	})
 }
+
+func TestOutputsNeedNoTransactionOnMySQL(t *testing.T) {
+	withRowLocks(t, true, func(t *testing.T, b *testbed) {
+		ctx := t.Context()
+		r := b.runner(nil)
+		for _, opts := range []*jobs.EnqueueOptions{nil, nil, nil, nil, {UniqueKey: "u"}, nil} {
+			b.put(r, "", opts)
+		}
+		require.NoError(t, r.Store().Nodes().Register(ctx, store.Node{ID: "me"}))
+		claimed, _, err := r.Store().Claims().Claim(ctx,
+			store.Claim{Owner: "me", Queue: "default", Kinds: []store.Kind{{Name: "note"}}, Limit: 6})
+		require.NoError(t, err)
+
+		var results []store.Result
+		for _, j := range claimed {
+			attempt := store.Attempt{ID: j.ID, Number: j.Attempt, Owner: "me", StartedUS: j.Now}
+			results = append(results, store.Result{Attempt: attempt, Outcome: store.OutSucceeded, Output: fmt.Sprint(j.ID)})
+		}
+		results[1].StartedUS++
+		results[2].Number++
+		lock := b.lockJob(results[3].ID)
+		defer lock.Rollback()
+
+		require.True(t, r.Store().Attempts().FinishesFree(store.OutSucceeded))
+		tried, recorded, err := r.Store().Attempts().FinishFree(ctx, results[:1], time.Minute)
+		require.NoError(t, err)
+		require.Equal(t, 1, tried)
+		require.True(t, recorded[results[0].ID])
+
+		// The stale attempt does not share a statement with one of its claim; see isRunningAny.
+		_, recorded, err = r.Store().Attempts().FinishFree(ctx, results[1:2], time.Minute)
+		require.NoError(t, err)
+		require.False(t, recorded[results[1].ID])
+
+		tried, recorded, err = r.Store().Attempts().FinishFree(ctx,
+			[]store.Result{results[5], results[2], results[3], results[4]}, time.Minute)
+		require.NoError(t, err)
+		require.Equal(t, 4, tried)
+		for _, left := range results[2:5] {
+			require.False(t, recorded[left.ID])
+		}
+		require.True(t, recorded[results[5].ID])
+		require.EqualValues(t, 2, b.number(`SELECT count(*) FROM nines_jobs WHERE outcome='succeeded' AND output=CONCAT(id)`))
+		require.EqualValues(t, 4, b.number(`SELECT count(*) FROM nines_jobs WHERE outcome='running'`))
+	})
+}

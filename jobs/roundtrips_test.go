@@ -53,6 +53,19 @@ func TestEnqueueManyTakesOneRoundTripWithPgx(t *testing.T) {
 	})
 }
 
+func TestListTakesOneRoundTripForAPage(t *testing.T) {
+	onEngines(t, []string{"postgres", "pgx", "mariadb"}, func(t *testing.T, b *testbed) {
+		r, count := b.meteredRunner()
+		id := b.put(r, "", nil)
+		require.EqualValues(t, 1, count(func() {
+			for info, err := range r.List(t.Context(), jobs.Filter{Queue: "default"}) {
+				require.NoError(t, err)
+				require.Equal(t, id, info.ID)
+			}
+		}))
+	})
+}
+
 func TestListYieldsEachJobOnceAcrossPagesThatGrow(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)

@@ -62,7 +62,7 @@ var setups = []setup{
 	{name: "traced", server: "postgres", driver: "postgres", pool: "traced", events: "killed-sessions silence stall-20s"},
 	{
 		name: "router-replica", server: "postgres", driver: "pgx", pool: "router", twoPools: true, connects: true, replica: true,
-		events: "read-only stall-20s switchover replica-stall replica-lag full-pool+stall-4s",
+		events: "read-only stall-20s switchover demotion replica-stall replica-lag kill deploy full-pool+stall-4s",
 	},
 	{
 		name: "pgxpool", server: "postgres", driver: "pgx", pool: "pgxpool",

@@ -233,7 +233,8 @@ func (r *callRig) startNode() {
 
 	var running sync.WaitGroup
 	ctx, cancel := context.WithCancel(r.ctx)
-	running.Go(func() { _ = app.Run(ctx, nines.Config{}) })
+	server := &http.Server{Addr: "127.0.0.1:0", Handler: http.NotFoundHandler()}
+	running.Go(func() { _ = app.Run(ctx, nines.Config{Server: server, DrainDelay: -1}) })
 	n.stop = func() {
 		cancel()
 		running.Wait()

@@ -33,7 +33,7 @@ func demote(r *rig, hold func()) {
 	hold()
 
 	for _, n := range r.nodes {
-		n.link.SetTarget(r.db.Addr(1))
+		n.link.SetTarget(r.db.Addr(r.db.Len() - 1))
 	}
 	end()
 	r.promise(5*time.Second, "the name's move", "", "queries", "commit", "enqueue", "values")
@@ -47,7 +47,7 @@ func (r *rig) restartAsStandby(servers *lab.PostgresCluster) {
 	}
 
 	r.db.replacePrimary()
-	servers.Rebuild(0, 1)
+	servers.Rebuild(0, servers.Len()-1)
 }
 
 func separatePaths(r *rig) { r.separatePaths = true }

@@ -43,9 +43,8 @@ type changeRow struct {
 
 // page lists the changes of leadership that the node self made or saw, newest first.
 func (h history) page(self string, r inspect.Request) (page inspect.Page) {
-	for i := len(h) - 1; i >= 0; i-- {
+	for i, now := range slices.Backward(h) {
 		before := change{}
-		now := h[i]
 		if i > 0 {
 			before = h[i-1]
 		} else if len(h) == maxHistory {

@@ -68,7 +68,7 @@ func TestMistypedDataSourceReachesNothing(t *testing.T) {
 	}
 
 	for drivers, sources := range mistyped {
-		for _, driver := range strings.Fields(drivers) {
+		for driver := range strings.FieldsSeq(drivers) {
 			for _, source := range sources {
 				dsn := fill.Replace(source)
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // A refusal ignores it.

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"io"
 	"math/bits"
+	"slices"
 	"sync"
 	"weak"
 )
@@ -23,8 +24,8 @@ var buffers [64]struct {
 func newBuffer(n int64) []byte {
 	class := &buffers[bits.Len64(uint64(n))]
 	class.Lock()
-	for last := len(class.free) - 1; last >= 0; last-- {
-		b := class.free[last].Value()
+	for last, v := range slices.Backward(class.free) {
+		b := v.Value()
 		class.free = class.free[:last]
 		if b != nil && int64(cap(*b)) >= n {
 			class.Unlock()

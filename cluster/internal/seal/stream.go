@@ -333,8 +333,7 @@ func (s *Streams) verifyClient(state tls.ConnectionState, name string) error {
 // handshake completes the TLS handshake and returns the keying material to which proofs are bound.
 func handshake(ctx context.Context, tc *tls.Conn) (exporter []byte, err error) {
 	if err := tc.HandshakeContext(ctx); err != nil {
-		var plain tls.RecordHeaderError
-		if errors.As(err, &plain) {
+		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 			if string(plain.RecordHeader[:]) == streamMagic[:len(plain.RecordHeader)] {
 				return nil, fmt.Errorf("%w: the peer runs without keys, this process with", ErrKey)
 			}

@@ -113,13 +113,13 @@ func (s Control) Spare(ctx context.Context, retentions []Retention, rules []Keep
 
 	for i := range retentions {
 		r := &retentions[i]
-		var spared string
+		var spared strings.Builder
 		for _, rule := range rules {
-			spared += s.notKept(rule, running, r.keep)
+			spared.WriteString(s.notKept(rule, running, r.keep))
 		}
 
-		if spared != r.spared {
-			r.spared = spared
+		if spared.String() != r.spared {
+			r.spared = spared.String()
 			r.fromUS = 0
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -297,8 +298,8 @@ func (l *chaosLoad) behind(last map[string]string) string {
 }
 
 func has(w *watcher, id string) bool {
-	for i := len(w.events) - 1; i >= 0; i-- {
-		if w.events[i].id == id {
+	for _, v := range slices.Backward(w.events) {
+		if v.id == id {
 			return true
 		}
 	}

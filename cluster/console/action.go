@@ -1,11 +1,13 @@
 package console
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+
+	"github.com/nines-go/nines/cluster"
 )
 
 // ActionRequest selects an action to run. It is the body of POST action.
@@ -44,13 +46,20 @@ func (h *Handler) serveForget(w http.ResponseWriter, r *http.Request) {
 	}
 
 	h.log.Info("forget", "node", p.Node, "client", r.RemoteAddr)
-	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.query)
+	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.silence)
 	defer cancel()
-	result := ""
-	if err := h.cfg.Node.Forget(ctx, p.Node); err != nil {
-		result = h.redactor().text(err.Error())
+	err := h.cfg.Node.Forget(ctx, p.Node)
+
+	// The member is forgotten even if some peers have not confirmed that.
+	results := map[string]string{}
+	if silent, ok := errors.AsType[*cluster.PeersError](err); ok {
+		for id := range silent.Failed {
+			results[id] = "not reached: it does not respond, and is notified when it returns"
+		}
+		err = nil
 	}
-	sendJSON(w, map[string]any{"results": map[string]string{h.cfg.Node.ID(): result}})
+	results[h.cfg.Node.ID()] = h.redactor().text(errorText(err))
+	sendJSON(w, map[string]any{"results": results})
 }
 
 // readActionRequest checks that r is a POST and that actions are allowed, and decodes the body into
@@ -82,28 +91,11 @@ func (h *Handler) findAction(p ActionRequest) (Action, error) {
 // dispatchAction runs an action on the nodes that p and a.Every select. It returns an error text,
 // or "", for each of them, including those that it cannot reach.
 func (h *Handler) dispatchAction(ctx context.Context, a Action, p ActionRequest) map[string]string {
-	results := map[string]string{}
-	self := h.cfg.Node.ID()
-
-	body, err := json.Marshal(p)
-	if err != nil {
-		return map[string]string{self: err.Error()}
+	c := command{topic: actionTopic, body: p, run: func() error { return h.runAction(ctx, a, p) }}
+	if a.Every {
+		return h.runOnAll(ctx, c)
 	}
-
-	switch {
-	case a.Every:
-		for id, reply := range h.cfg.Node.Gather(ctx, actionTopic, body) {
-			results[id] = errorText(reply.Err)
-		}
-		results[self] = errorText(h.runAction(ctx, a, p))
-		h.addMissed(results)
-	case p.Node == "" || p.Node == self:
-		results[self] = errorText(h.runAction(ctx, a, p))
-	default:
-		_, err := h.cfg.Node.Request(ctx, p.Node, actionTopic, body)
-		results[p.Node] = errorText(err)
-	}
-	return results
+	return h.runOnNode(ctx, cmp.Or(p.Node, h.cfg.Node.ID()), c)
 }
 
 // runAction runs an action on this node and redacts its error.
@@ -116,22 +108,14 @@ func (h *Handler) runAction(ctx context.Context, a Action, p ActionRequest) erro
 }
 
 // handleAction runs an action for the console of another node, which has authorized the request.
-func (h *Handler) handleAction(ctx context.Context, from string, payload []byte) ([]byte, error) {
-	if from == h.cfg.Node.ID() {
-		// Gather may include this node, but dispatchAction runs the action here itself.
-		return nil, nil
-	}
+func (h *Handler) handleAction(ctx context.Context, _ string, p ActionRequest) error {
 	if !h.cfg.AllowActions {
-		return nil, errors.New("actions are off on this node")
+		return errors.New("actions are off on this node")
 	}
 
-	var p ActionRequest
-	if err := json.Unmarshal(payload, &p); err != nil {
-		return nil, err
-	}
 	a, err := h.findAction(p)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return nil, h.runAction(ctx, a, p)
+	return h.runAction(ctx, a, p)
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 )
@@ -45,8 +46,8 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 }
 
 // Act runs an action. It returns the result of each node that should run it, by ID: the text of an
-// error, or "" for success. A node that is down has an error. After an error or a timeout the
-// action may have run.
+// error, or "" for success. A node whose text begins with "not reached" will not run the action. One
+// with "outcome unknown" may have run it or still run it, as may any node if Act returns an error.
 func (c *Client) Act(ctx context.Context, action ActionRequest) (map[string]string, error) {
 	return c.results(ctx, "action", action)
 }
@@ -97,22 +98,35 @@ func (c *Client) Do(ctx context.Context, route string, body any) ([]byte, error)
 		return nil, err
 	}
 
+	// The console may carry out a POST whose response is lost, even after the caller has given up.
+	var caution string
+	if req.Method == http.MethodPost {
+		caution = "; the outcome is unknown, so check it before you repeat the request"
+	}
+
 	res, err := cmp.Or(c.HTTPClient, http.DefaultClient).Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("console: %w", err)
+		if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "dial" {
+			caution = "" // Nothing was sent.
+		}
+		return nil, fmt.Errorf("console: %w%s", err, caution)
 	}
 	defer res.Body.Close()
 
 	response, err := io.ReadAll(http.MaxBytesReader(nil, res.Body, maxResponse))
 	if err != nil {
-		return nil, fmt.Errorf("console: read the response: %w", err)
+		return nil, fmt.Errorf("console: read the response: %w%s", err, caution)
 	}
 
 	if res.StatusCode != http.StatusOK {
 		var wrapped struct{ Message string } // from the program's own middleware
 		_ = json.Unmarshal(response, &wrapped)
 		text := strings.Join(strings.Fields(fmt.Sprintf("%.300s", response)), " ")
-		return nil, &ResponseError{req.Method, res.StatusCode, cmp.Or(wrapped.Message, text)}
+		text = cmp.Or(wrapped.Message, text)
+		if res.StatusCode >= http.StatusBadGateway { // from a proxy
+			text += caution
+		}
+		return nil, &ResponseError{req.Method, res.StatusCode, text}
 	}
 	return response, nil
 }

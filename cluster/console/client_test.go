@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -66,4 +67,32 @@ func TestClientRecognizesAWrongURL(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestClientSaysWhenAnOutcomeIsUnknown(t *testing.T) {
+	act := func(url string) error {
+		_, err := (&console.Client{URL: url}).Act(t.Context(), console.ActionRequest{})
+		require.Error(t, err)
+		return err
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch path.Dir(r.URL.Path) {
+		case "/proxy":
+			w.WriteHeader(http.StatusGatewayTimeout)
+		case "/refusal":
+			w.WriteHeader(http.StatusForbidden)
+		default:
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer server.Close()
+
+	const unknown = "the outcome is unknown"
+	require.ErrorContains(t, act(server.URL+"/cut"), unknown)
+	require.ErrorContains(t, act(server.URL+"/proxy"), unknown)
+	require.NotContains(t, act(server.URL+"/refusal").Error(), unknown)
+	require.NotContains(t, act("http://127.0.0.1:0").Error(), unknown, "nothing was sent")
+
+	_, err := (&console.Client{URL: server.URL + "/proxy"}).Status(t.Context())
+	require.NotContains(t, err.Error(), unknown, "a read changes nothing")
 }

@@ -15,6 +15,7 @@ package console
 //	console.go    Config, New, the routes and the page
 //	parts.go      the cards and actions that come from Config.Parts
 //	query.go      a query to one node or to all
+//	dispatch.go   an action or a change of the log level on one node or on all
 //	timeouts.go   how long those may take
 //	client.go     Client
 //	page/         the scripts and the style sheet of the page

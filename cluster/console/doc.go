@@ -49,6 +49,10 @@
 // forbids it, and the deletion of jobs. With RequireToken, a request without the token or a session
 // gets no data.
 //
+// An action or a change of the log level may take any time on a node that responds, and waits about
+// 5 s for one that does not. A node whose result is "not reached" never starts it afterwards. One
+// that goes silent after it has accepted it has the result "outcome unknown".
+//
 // The values of Config.Secrets are removed from bundles, logs, settings, jobs and errors. So are
 // passwords in URLs and data sources, attributes named like secrets, bearer tokens and cluster
 // keys.
@@ -61,8 +65,8 @@
 // # Not guaranteed
 //
 // A secret with no recognisable form is shown unless Config.Secrets lists it. A listed value of
-// fewer than four bytes is ignored, because it would match ordinary text. An action whose response
-// timed out may have run. The log identifies addresses, not people.
+// fewer than four bytes is ignored, because it would match ordinary text. An action whose HTTP
+// response is lost may have run, or still run. The log identifies addresses, not people.
 //
 // # Failures
 //

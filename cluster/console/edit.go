@@ -2,10 +2,12 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/nines-go/nines/internal/part/inspect"
 )
@@ -52,7 +54,7 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 
 	var failure string
 	if err != nil {
-		failure = redact(err.Error())
+		failure = h.withNames(redact(err.Error()))
 	}
 	if edit.Save {
 		var names []string
@@ -68,7 +70,55 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, "console: "+failure, http.StatusUnprocessableEntity)
 	default:
-		outcome.Warning = redact(outcome.Warning)
-		sendJSON(w, outcome)
+		outcome.Warning = h.withNames(redact(outcome.Warning))
+		sendJSON(w, h.withMissed(outcome))
 	}
+}
+
+// editResponse is the response of settingschange.
+type editResponse struct {
+	inspect.Outcome
+	Missed map[string]string `json:"missed,omitempty"` // why a node was not reached, by ID
+}
+
+// withMissed adds the members that are down to the outcome of an edit, and names them in its warning.
+func (h *Handler) withMissed(outcome inspect.Outcome) editResponse {
+	response := editResponse{outcome, map[string]string{}}
+	if len(outcome.Changes) == 0 {
+		return response
+	}
+
+	var lines []string
+	for _, status := range h.cfg.Node.Status().Members {
+		if m := status.Member; isDown(m) {
+			response.Missed[m.ID] = notReached(m)
+			lines = append(lines, m.ID+": "+notReached(m))
+		}
+	}
+
+	if len(lines) > 0 {
+		missed := h.withNames(strings.Join(lines, "; ")) + ". A node that is missed takes the change when it returns."
+		response.Warning = strings.TrimSpace(missed + " " + outcome.Warning)
+	}
+	return response
+}
+
+// withNames replaces the IDs of members in text with their names. Members that have the same name
+// keep the end of their IDs.
+func (h *Handler) withNames(text string) string {
+	members := h.cfg.Node.Status().Members
+	uses := map[string]int{}
+	for _, status := range members {
+		uses[status.Member.Name]++
+	}
+
+	for _, status := range members {
+		m := status.Member
+		name := cmp.Or(m.Name, m.ID)
+		if m.Name != "" && uses[m.Name] > 1 {
+			name += "#" + m.ID[max(len(m.ID)-4, 0):]
+		}
+		text = strings.ReplaceAll(text, m.ID, name)
+	}
+	return text
 }

@@ -115,7 +115,13 @@ func TestBrowsingJobs(t *testing.T) {
 			code, _ := get(t, a.page.URL+"/ha/"+route)
 			require.Equal(t, http.StatusBadRequest, code, route)
 		}
-		code, _ := get(t, a.page.URL+"/ha/job.json?id=999999")
+		for id, want := range map[string]string{"9223372036854775808": "too large", "-9223372036854775809": "positive"} {
+			_, text := get(t, a.page.URL+"/ha/joblist.json?id="+id)
+			require.Contains(t, text, want)
+		}
+		code, _ := get(t, a.page.URL+"/ha/job.json?id=9223372036854775807")
+		require.Equal(t, http.StatusNotFound, code)
+		code, _ = get(t, a.page.URL+"/ha/job.json?id=999999")
 		require.Equal(t, http.StatusNotFound, code)
 		for _, body := range []string{
 			`{"verb":"cancel"}`, `{"verb":"cancel","before":999}`, `{"verb":"erase","states":["pending"]}`,

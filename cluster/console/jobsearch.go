@@ -37,7 +37,9 @@ func parseJobFilter(query url.Values) (jobFilter, error) {
 	var errs []error
 	number := func(name, text string) int64 {
 		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil || n < 1 {
+		if errors.Is(err, strconv.ErrRange) && n > 0 {
+			errs = append(errs, fmt.Errorf("%s is %.40q, which is too large: give at most %d", name, text, n))
+		} else if err != nil || n < 1 {
 			errs = append(errs, fmt.Errorf("%s is %.40q: give a positive number", name, text))
 		}
 		return n

@@ -368,18 +368,17 @@ func (c levelChange) parse() (slog.Level, time.Duration, error) {
 	return level, time.Duration(c.Minutes * float64(time.Minute)), err
 }
 
-func (h *Handler) handleLevel(_ context.Context, from string, c levelChange) (struct{}, error) {
-	var none struct{}
+func (h *Handler) handleLevel(_ context.Context, from string, c levelChange) error {
 	if !h.cfg.AllowActions {
-		return none, errors.New("actions are off on this node")
+		return errors.New("actions are off on this node")
 	}
 	if h.cfg.Logs == nil {
-		return none, errNoLogs
+		return errNoLogs
 	}
 
 	level, d, err := c.parse()
 	if err != nil {
-		return none, err
+		return err
 	}
 
 	was := h.cfg.Logs.Level()
@@ -387,7 +386,7 @@ func (h *Handler) handleLevel(_ context.Context, from string, c levelChange) (st
 
 	// The record is at least at the new level, so that it is not filtered out itself.
 	slog.New(h.cfg.Logs).Log(context.Background(), max(level, slog.LevelInfo), "log level changed", "was", was, "is", level, "for", d, "by", from)
-	return none, nil
+	return nil
 }
 
 // serveLevel changes the log level and responds with {"results": {node ID: error or ""}}.
@@ -402,12 +401,14 @@ func (h *Handler) serveLevel(w http.ResponseWriter, r *http.Request) {
 	}
 
 	h.log.Info("level", "to", c.Level, "minutes", c.Minutes, "node", c.Node, "client", r.RemoteAddr)
-	results := map[string]string{}
-	for id, a := range queryNodes[struct{}](r.Context(), h, c.Node, levelTopic, c) {
-		results[id] = a.Error
-	}
+	ctx := r.Context()
+	change := command{topic: levelTopic, body: c, run: func() error { return h.handleLevel(ctx, h.cfg.Node.ID(), c) }}
+
+	var results map[string]string
 	if c.Node == "" {
-		h.addMissed(results)
+		results = h.runOnAll(ctx, change)
+	} else {
+		results = h.runOnNode(ctx, c.Node, change)
 	}
 	sendJSON(w, map[string]any{"results": results})
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -80,5 +82,97 @@ func TestAStartingNodeIsUnreadyButNotRed(t *testing.T) {
 		require.Equal(t, "amber", doc.Nodes[0].Level, text)
 		require.Equal(t, "amber", doc.Verdict.Level, text)
 		require.False(t, *doc.Nodes[0].Ready)
+	})
+}
+
+func TestSavedSettingsNameTheNodesThatWereMissed(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		here, lost := startOperated(t, net, "a"), startOperated(t, net, "b")
+		page := serveInMemory(t, here.console)
+		serveInMemory(t, lost.console)
+		time.Sleep(3 * time.Second)
+
+		net.Pause("b")
+		for _, save := range []bool{false, true} {
+			_, text := postTo(t, page, "settingschange", fmt.Sprintf(`{"version": "0 -", "values": {"Service.Workers": "9"}, "save": %t}`, save))
+			var response struct {
+				Saved   bool
+				Warning string
+				Missed  map[string]string
+			}
+			require.NoError(t, json.Unmarshal(text, &response), "%s", text)
+			require.Equal(t, save, response.Saved)
+			require.Regexp(t, `^b: not reached: failed since .* takes the change when it returns\.$`, response.Warning)
+			require.Len(t, response.Missed, 1)
+			require.Contains(t, response.Missed[lost.ID()], "not reached")
+		}
+
+		net.Resume("b")
+		time.Sleep(time.Minute)
+		require.Equal(t, 9, lost.store.Get().Service.Workers)
+	})
+}
+
+func TestDrainedNodeSaysHowItReturns(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		both := pair(t, net, nil)
+		require.NoError(t, both[1].Drain(t.Context()))
+
+		for _, m := range both {
+			doc := must((&console.Client{URL: m.page.URL + "/ha"}).Status(t.Context()))
+			require.Equal(t, cluster.CodeDraining, doc.Nodes[1].Reasons[0].Code)
+			require.Equal(t, "restart its process to return it to service", doc.Nodes[1].Reasons[0].Remedy)
+		}
+	})
+}
+
+func TestForgettingDoesNotFailBecauseOfAFrozenPeer(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		here, frozen, dead := startOperated(t, net, "a"), startOperated(t, net, "b"), startOperated(t, net, "c")
+		page := &member{page: serveInMemory(t, here.console)}
+		time.Sleep(3 * time.Second)
+		net.Kill("c")
+		dead.stop()
+		time.Sleep(30 * time.Second)
+
+		net.Pause("b")
+		require.Empty(t, resultsOf(t, page, "forget", `{"node": "`+dead.ID()+`"}`)[here.ID()])
+		net.Resume("b")
+		time.Sleep(time.Minute)
+		require.Len(t, frozen.Status().Members, 2)
+	})
+}
+
+func TestRestartedNodeLeavesItsNameButNoLink(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		here, old := startOperated(t, net, "a"), startOperated(t, net, "b")
+		pages := []*httptest.Server{serveInMemory(t, here.console)}
+		var doc struct {
+			Nodes  []console.NodeStatus
+			Former map[string]string
+		}
+		read := func(page *httptest.Server) {
+			doc.Nodes, doc.Former = nil, nil
+			_, text := get(t, page.URL+"/ha/status.json")
+			require.NoError(t, json.Unmarshal([]byte(text), &doc))
+		}
+		time.Sleep(3 * time.Second)
+
+		net.Kill("b")
+		old.stop()
+		time.Sleep(30 * time.Second)
+		read(pages[0])
+		require.Len(t, doc.Nodes[0].Links, 1)
+		require.False(t, doc.Nodes[0].Links[0].Up, "the link to a node that is missing is shown")
+
+		successor := startOperated(t, net, "b")
+		pages = append(pages, serveInMemory(t, successor.console))
+		time.Sleep(30 * time.Second)
+		for _, page := range pages {
+			read(page)
+			require.Equal(t, map[string]string{old.ID(): "b"}, doc.Former)
+			require.Len(t, doc.Nodes[0].Links, 1)
+			require.Equal(t, successor.ID(), doc.Nodes[0].Links[0].Peer)
+		}
 	})
 }

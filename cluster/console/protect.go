@@ -21,5 +21,10 @@ func (j job) withoutData() job {
 // pageStatus is a Status with what only the page needs.
 type pageStatus struct {
 	Status
-	ProtectData bool `json:"protect_data,omitempty"`
+	ProtectData bool              `json:"protect_data,omitempty"`
+	Former      map[string]string `json:"former,omitempty"`
+}
+
+func (h *Handler) forPage(doc Status) pageStatus {
+	return pageStatus{doc, h.cfg.ProtectData, doc.former}
 }

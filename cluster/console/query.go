@@ -3,9 +3,7 @@ package console
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
-	"time"
 
 	"github.com/nines-go/nines/cluster"
 )
@@ -46,6 +44,8 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 			a.Error = errorText(err)
 			if err == nil {
 				a.Value = &v
+			} else if errors.Is(err, context.DeadlineExceeded) {
+				a.Error = "deadline exceeded while waiting for this node"
 			}
 
 			mu.Lock()
@@ -77,7 +77,7 @@ func (h *Handler) addMissed(results map[string]string) {
 	for _, status := range h.cfg.Node.Status().Members {
 		m := status.Member
 		if _, asked := results[m.ID]; !asked {
-			results[m.ID] = fmt.Sprintf("not reached: %s since %s", m.State, m.Since.UTC().Format(time.DateTime+" MST"))
+			results[m.ID] = notReached(m)
 		}
 	}
 

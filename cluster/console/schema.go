@@ -19,6 +19,8 @@ type Status struct {
 	Logs     bool `json:"logs"`
 	Settings bool `json:"settings"`
 	Jobs     bool `json:"jobs"`
+
+	former map[string]string // the formerNames of all nodes
 }
 
 // Verdict is the worst problem of any node with its remedy, or the number of healthy nodes. A

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -31,6 +32,7 @@ type report struct {
 	Ready    bool              `json:"ready"`
 	LogLevel string            `json:"log_level,omitempty"`
 	Links    []Link            `json:"links,omitempty"`
+	Former   map[string]string `json:"former,omitempty"` // see formerNames
 }
 
 // localCards runs the checks of this node's cards. It returns their state with their statistics,
@@ -96,6 +98,7 @@ func (h *Handler) report(ctx context.Context) report {
 			out.Sees[m.Member.ID] = string(m.Member.State)
 		}
 	}
+	out.Former = formerNames(n.Members())
 
 	for _, p := range n.Stats().Peers {
 		out.Links = append(out.Links, Link{
@@ -111,6 +114,21 @@ func (h *Handler) report(ctx context.Context) report {
 		out.LogLevel = h.cfg.Logs.Level().String()
 	}
 	return out
+}
+
+// maxFormerNames bounds a report while a node restarts again and again.
+const maxFormerNames = 100
+
+// formerNames returns the names of the newest members that are down, by ID. The status omits those
+// that have left or restarted, but the metrics and lists of the parts still have their IDs.
+func formerNames(members []cluster.Member) map[string]string {
+	names := map[string]string{}
+	for _, m := range slices.Backward(members) {
+		if isDown(m) && m.Name != "" && len(names) < maxFormerNames {
+			names[m.ID] = m.Name
+		}
+	}
+	return names
 }
 
 // statusCache lets all open event streams share one round of queries.
@@ -188,6 +206,7 @@ func (h *Handler) status(ctx context.Context) Status {
 		Logs:         h.cfg.Logs != nil,
 		Settings:     h.cfg.Settings != nil,
 		Jobs:         h.jobs != nil,
+		former:       map[string]string{},
 	}
 
 	for _, m := range n.Status().Members {
@@ -196,10 +215,14 @@ func (h *Handler) status(ctx context.Context) Status {
 		out.Worker = n.Internal().IsWorker(m.Member.ID)
 		if a, asked := results[m.Member.ID]; asked {
 			out.merge(a)
+			if a.Value != nil {
+				maps.Copy(doc.former, a.Value.Former)
+			}
 		}
 		doc.Nodes = append(doc.Nodes, out)
 	}
 
+	dropFormerLinks(doc.Nodes)
 	addDisagreements(doc.Nodes, results)
 	mergeSharedReasons(doc.Nodes)
 	slices.SortStableFunc(doc.Nodes, func(a, b NodeStatus) int {
@@ -218,6 +241,18 @@ func (h *Handler) status(ctx context.Context) Status {
 		doc.Verdict.Text += ". Without links, it cannot see the other nodes, their sockets or their logs"
 	}
 	return doc
+}
+
+// dropFormerLinks removes the links to processes that have left, restarted or been forgotten. A node
+// keeps such a link for a day, in case the process returns.
+func dropFormerLinks(nodes []NodeStatus) {
+	listed := map[string]bool{}
+	for _, n := range nodes {
+		listed[n.ID] = true
+	}
+	for i := range nodes {
+		nodes[i].Links = slices.DeleteFunc(nodes[i].Links, func(l Link) bool { return !l.Up && !listed[l.Peer] })
+	}
 }
 
 // merge adds a node's own report to n, or records why there is none.
@@ -293,13 +328,16 @@ func nodeStatusOf(m cluster.MemberStatus, redact redactor) NodeStatus {
 		if r.Code == cluster.CodeStarting { // The node is not ready, but nothing has failed.
 			r.Level = cluster.Amber
 		}
+		if r.Code == cluster.CodeDraining {
+			r.Remedy = "restart its process to return it to service"
+		}
 		out.add(Reason{r.Code, r.Level.String(), redact.text(r.Text), redact.text(r.Remedy)})
 	}
 	return out
 }
 
 func (h *Handler) serveStatus(w http.ResponseWriter, r *http.Request) {
-	sendJSON(w, pageStatus{h.status(r.Context()), h.cfg.ProtectData})
+	sendJSON(w, h.forPage(h.status(r.Context())))
 }
 
 // serveEvents streams the status once a second. The page falls back to polling if a proxy buffers
@@ -317,7 +355,7 @@ func (h *Handler) serveEvents(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		b, err := json.Marshal(pageStatus{doc, h.cfg.ProtectData})
+		b, err := json.Marshal(h.forPage(doc))
 		if err != nil {
 			return
 		}

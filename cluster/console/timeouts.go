@@ -9,7 +9,8 @@ import (
 // timeouts limit how long a Handler waits for other nodes and for the database. Only tests change
 // them.
 type timeouts struct {
-	query      time.Duration // for a query to other nodes, and for forgetting a member
+	query      time.Duration // for a query to other nodes
+	silence    time.Duration // for a sign of life from a node that runs a command or forgets a member
 	sharedList time.Duration // for a list that one node reads, usually from the database
 	jobRead    time.Duration
 	save       time.Duration
@@ -18,6 +19,7 @@ type timeouts struct {
 
 var defaultTimeouts = timeouts{
 	query:      2 * time.Second,
+	silence:    5 * time.Second,
 	sharedList: 10 * time.Second,
 	jobRead:    30 * time.Second,
 	save:       20 * time.Second,
@@ -33,5 +35,5 @@ type (
 // Config can be stretched too, because package ha does not hand out the Handler that it creates.
 func (h *Handler) stretchTimeouts() {
 	const t = stretch.Timeout
-	h.timeouts = timeouts{t, t, t, t, t}
+	h.timeouts = timeouts{t, t, t, t, t, t}
 }

@@ -34,6 +34,22 @@ export async function confirm(question, { ask = "", node = "", verb = "Run" } = 
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
 /**
+ * Posts a change, and returns the decoded response.
+ * @param {string} route
+ * @param {object} body
+ * @returns {Promise<any>}
+ */
+export async function postChange(route, body) {
+  try {
+    return await (await request(route, "POST", body)).json();
+  } catch (error) {
+    if (error instanceof Error && Number(error.cause) < 502) throw error;
+    const text = "outcome unknown: no response arrived, so check the state before you repeat this";
+    throw new Error(text, { cause: error }); // the connection or a proxy has failed
+  }
+}
+
+/**
  * Runs an operation and shows its progress, and then its result with the time.
  * @param {string} name
  * @param {() => Promise<string>} operation resolves to the result
@@ -64,10 +80,10 @@ export async function run(name, operation, link) {
  */
 export const runOnNodes = (name, route, body, { relayed, link } = {}) => run(name, async () => {
   /** @type {{results: Record<string, string>}} */
-  const { results } = await (await request(route, "POST", body)).json();
+  const { results } = await postChange(route, body);
   document.dispatchEvent(new Event("acted"));
   if (relayed) {
-    for (const node of status.nodes.filter(isDown)) results[node.id] ??= `not reached: ${node.state}`;
+    for (const node of status.nodes.filter(isDown)) results[node.id] ??= `not reached: ${node.state}; it does this if it returns`;
   }
 
   const ids = Object.keys(results);
@@ -95,7 +111,7 @@ onClick("button[data-card]", async ({ dataset: { card, action = "" } }) => {
 });
 
 onClick("button[data-drain]", async ({ dataset: { drain: node = "" } }) => {
-  const question = `Drain ${nodeName(node)}? It stays unready until it restarts.`;
+  const question = `Drain ${nodeName(node)}? It stays unready until you restart its process.`;
   if (await confirm(question, { verb: "Drain" })) await runOnNodes("drain", "action", { card: drainCard, action: "drain", node });
 });
 

@@ -16,6 +16,7 @@ const outageMillis = 10_000; // A status may wait for slow checks, and for a pro
 
 /** @type {EventSource | null} */
 let stream = null;
+let streaming = false; // the stream has delivered a status
 let pollTimer = 0;
 let nextStepTimer = 0; // falls back to polling, or tries the stream again
 
@@ -55,14 +56,17 @@ function showVerdict() {
 function showAge() {
   showVerdict();
   const age = (Date.now() - received) / 1000;
-  for (const id of ["main", "views"]) $(id).classList.toggle("stale", received > 0 && age * 1000 > staleMillis);
+  const stale = received > 0 && age * 1000 > staleMillis;
+  for (const id of ["main", "views"]) $(id).classList.toggle("stale", stale);
   const when = age < 2 ? "now" : `${span(age)} ago`;
-  $("age").textContent = received ? `${stream ? "live" : "polling"}, as of ${when}` : "";
+  const mode = stale ? "outdated" : streaming ? "live" : "polling";
+  $("age").textContent = received ? `${mode}, as of ${when}` : "";
 }
 
 function stop() {
   stream?.close();
   stream = null;
+  streaming = false;
   clearInterval(pollTimer);
   clearTimeout(nextStepTimer);
 }
@@ -94,6 +98,7 @@ function connect() {
   nextStepTimer = setTimeout(fallBack, 5000); // a proxy that buffers the stream reports no error
   stream.onerror = fallBack;
   stream.onmessage = ({ data }) => {
+    streaming = true;
     clearInterval(pollTimer);
     clearTimeout(nextStepTimer);
     nextStepTimer = setTimeout(fallBack, 8000);

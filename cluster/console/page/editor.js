@@ -123,7 +123,7 @@ $("editor").addEventListener("close", () => {
 
 /**
  * @param {boolean} save
- * @returns {Promise<{changes: Change[], saved: boolean, warning?: string}>}
+ * @returns {Promise<{changes: Change[], saved: boolean, warning?: string, missed?: object}>}
  */
 async function submit(save) {
   const old = Object.fromEntries(save ? previewed.map((change) => [change.name, change.old]) : []);
@@ -191,15 +191,22 @@ onClick("#preview-settings", async () => {
 onClick("#save-settings", async () => {
   $("save-settings").toggleAttribute("disabled", true);
   try {
-    const { warning } = await submit(true);
+    const { warning, missed } = await submit(true);
     drafts.clear();
     dialog("preview").close();
-    await run("settings", async () => `saved${warning ? `. ${warning}` : " on all live nodes"}`);
+    await run("settings", async () => {
+      if (missed) throw new Error(`saved, but not on every node. ${warning}`);
+      return `saved${warning ? `. ${warning}` : " on all live nodes"}`;
+    });
   } catch (error) {
     await showFailure(error, true);
   }
   renderEdits();
   await reload().catch(() => {});
+});
+
+window.addEventListener("beforeunload", (event) => {
+  if (drafts.size > 0 || dialog("editor").open) event.preventDefault(); // the browser asks the user
 });
 
 onClick("#discard-settings", () => {

@@ -1,6 +1,6 @@
 // Formatting of values, and the small elements that all views share.
 import { el } from "./dom.js";
-import { nodeName } from "./status.js";
+import { abbreviate, isKnownNode, isUUID, nodeName } from "./status.js";
 
 /** @param {number} n */
 export const count = (n) => n.toLocaleString("en");
@@ -58,7 +58,7 @@ export function show(name, value) {
   }
   const text = String(value);
   if (/^\d{4}-\d\d-\d\dT/.test(text)) return ago(text);
-  if (/^[0-9a-f]{8}-[0-9a-f]{4}-/.test(text)) return nodeName(text);
+  if (isUUID(text)) return isKnownNode(text) || /(saved_by|leader_id)$/.test(name) ? nodeName(text) : abbreviate(text);
   return /^[0-9a-f]{32,}$/.test(text) ? `${text.slice(0, 12)}…` : text;
 }
 

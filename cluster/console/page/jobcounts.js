@@ -3,6 +3,7 @@ import { messageOf } from "./actions.js";
 import { $, el, morph } from "./dom.js";
 import { count } from "./format.js";
 import { readList } from "./list.js";
+import { request } from "./session.js";
 import { address, choiceLinks, parameters } from "./widgets.js";
 
 const commonStates = ["pending", "running", "retryable", "failed", "succeeded"];
@@ -18,7 +19,7 @@ let run = 0;
 
 /** Returns the conditions of the address that the counts follow. */
 const conditions = () => Object.fromEntries([...parameters()]
-  .filter(([name, value]) => value && ["kind", "queue", "schedule", "batch"].includes(name)));
+  .filter(([name, value]) => value && ["kind", "queue", "schedule", "id", "batch"].includes(name)));
 
 const isShown = () => !document.hidden && !$("jobs-view").hidden && !$("job-browser").hidden;
 
@@ -27,10 +28,27 @@ export function recount() {
   nextCount = 0;
 }
 
+/**
+ * Counts one range of IDs.
+ * @param {Record<string, string>} filter
+ * @param {string} after
+ * @returns {Promise<{found: Record<string, number>, next?: string}>}
+ */
+async function countStep(filter, after) {
+  if (filter.id) { // the list "counts" has no filter for an ID
+    const { jobs: [job] } = await (await request(`joblist.json?${new URLSearchParams(filter)}`)).json();
+    return { found: job ? { [job.state]: 1 } : {} };
+  }
+  const of = JSON.stringify({ ...filter, batch: filter.batch ? Number(filter.batch) : undefined });
+  const page = await readList({ card: "jobs", list: "counts", of, after });
+  if (page.missing) throw new Error(Object.values(page.missing)[0]);
+  return { found: Object.values(page.rows[0] ?? {})[0] ?? {}, next: page.next };
+}
+
 /** Counts in steps if that is due. A count that took long is repeated less often. */
 export async function pollCounts() {
-  const { batch, ...names } = conditions();
-  const of = JSON.stringify({ ...names, batch: batch ? Number(batch) : undefined });
+  const filter = conditions();
+  const of = JSON.stringify(filter);
   if (of === counted && Date.now() < nextCount) return;
   if (of !== counted) counts = null;
   counted = of;
@@ -43,13 +61,10 @@ export async function pollCounts() {
     let after = "";
     for (let step = 0; after !== undefined && step < maxSteps; step++) {
       if (!isShown()) return recount();
-      const page = await readList({ card: "jobs", list: "counts", of, after });
+      const { found, next } = await countStep(filter, after);
       if (number !== run) return;
-      if (page.missing) throw new Error(Object.values(page.missing)[0]);
-      for (const [state, n] of Object.entries(Object.values(page.rows[0] ?? {})[0] ?? {})) {
-        states[state] = (states[state] ?? 0) + n;
-      }
-      after = page.next;
+      for (const [state, n] of Object.entries(found)) states[state] = (states[state] ?? 0) + n;
+      after = next;
       if (showSteps || !after || step === maxSteps - 1) counts = { states, complete: !after };
       failure = "";
       renderCounts();

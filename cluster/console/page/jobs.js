@@ -1,5 +1,5 @@
 // The job browser. The filter and the page are kept in the address, as in #jobs?state=failed.
-import { confirm, messageOf, run, runOnNodes } from "./actions.js";
+import { confirm, messageOf, postChange, run, runOnNodes } from "./actions.js";
 import { $, button, el, field, morph, onClick } from "./dom.js";
 import { ago, badge, count, problem, span, tableHead } from "./format.js";
 import { attempts, onJobShown } from "./job.js";
@@ -195,7 +195,7 @@ async function change(verb, subject, filter) {
   const warning = verb === "delete" ? " This cannot be undone, and cancels the jobs that still wait for a deleted one." : "";
   if (!await confirm(`${titles[verb]} ${subject}?${warning}`, { verb: `Yes, ${verb}` })) return;
   await run(verb, async () => {
-    const { changed, error } = await (await request("jobchange", "POST", { verb, ...filter })).json();
+    const { changed, error } = await postChange("jobchange", { verb, ...filter });
     const result = `${count(changed)} ${changed === 1 ? "job" : "jobs"} changed`;
     if (error) throw new Error(`${result}, then: ${error}`);
     if (changed > 0) return result;

@@ -11,18 +11,31 @@ import { isDown, nodeName, status } from "./status.js";
 /** @type {Record<string, {error?: string, value?: NodeLogs}>} */
 let nodes = {};
 
+/** @param {string} id */
+const isRunning = (id) => status.nodes.some((n) => n.id === id && !isDown(n));
+
 export async function loadLogs() {
   const select = field("logs-node");
-  const query = new URLSearchParams({ limit: "300", level: field("logs-level").value, node: select.value });
-  nodes = (await (await request(`logs.json?${query}`)).json()).nodes;
+  const node = select.value;
+  const query = new URLSearchParams({ limit: "300", level: field("logs-level").value, node });
+  const found = node && !isRunning(node) ? { [node]: { error: "it is down, so its records cannot be read" } }
+    : (await (await request(`logs.json?${query}`)).json()).nodes;
+  if (select.value !== node) return; // the user has chosen another node meanwhile
+  nodes = found;
   if (document.activeElement !== select) {
-    const chosen = select.value;
-    const running = status.nodes.filter((n) => !isDown(n));
+    const ids = new Set(status.nodes.map(({ id }) => id).filter((id) => id === node || isRunning(id)));
+    if (node) ids.add(node); // the choice stays if its node is gone
     morph(select, [el("option", { value: "" }, "all"),
-      ...running.map(({ id }) => el("option", { value: id }, nodeName(id)))]);
-    select.value = running.some(({ id }) => id === chosen) ? chosen : "";
+      ...[...ids].map((id) => el("option", { value: id }, nodeName(id) + (isRunning(id) ? "" : " (down)")))]);
+    select.value = node;
   }
   render();
+}
+
+/** Explains an empty list. */
+function emptyNote() {
+  const responded = Object.values(nodes).some(({ value }) => value);
+  return el("p", { class: "dim" }, responded ? "No record matches." : "No records were received.");
 }
 
 function render() {
@@ -33,7 +46,8 @@ function render() {
     })))
     .filter((r) => `${r.node} ${r.level} ${r.message} ${r.attrs}`.toLowerCase().includes(search))
     .sort((a, b) => Date.parse(a.at) - Date.parse(b.at));
-  morph($("logs"), records.slice(-500).map((r) => el("div", { class: r.level.replace(/[-+].*/, ""), "data-key": r.key },
+  morph($("logs"), records.length === 0 ? [emptyNote()] : records.slice(-500).map((r) => el("div",
+    { class: r.level.replace(/[-+].*/, ""), "data-key": r.key },
     el("time", { datetime: r.at, title: r.at }, clock(r.at)), " ", el("span", { class: "node" }, r.node), " ",
     el("span", { class: "level" }, r.level), " ", r.message, " ", el("span", { class: "attrs" }, r.attrs))));
   if (field("logs-follow").checked) $("logs").scrollTop = $("logs").scrollHeight;

@@ -42,6 +42,7 @@
  * @property {string} at
  * @property {{level: Level, text: string}} verdict
  * @property {Member[]} nodes
+ * @property {Record<string, string>} [former] the names of members that are gone, by ID
  * @property {boolean} [allow_actions]
  * @property {boolean} [protect_data]
  * @property {boolean} [logs]
@@ -57,6 +58,15 @@ export function setStatus(next) {
   status = next;
 }
 
+/** @param {string} text */
+export const isUUID = (text) => /^[0-9a-f]{8}-[0-9a-f]{4}-/.test(text);
+
+/** @param {string} id */
+export const abbreviate = (id) => (id.length > 13 ? `${id.slice(0, 13)}…` : id);
+
+/** @param {string} id */
+export const isKnownNode = (id) => status.nodes.some((n) => n.id === id) || Object.hasOwn(status.former ?? {}, id);
+
 /**
  * Returns the name of a node, with its port or the end of its ID if another node has the same name.
  * The command nines shows and accepts the same names.
@@ -64,7 +74,8 @@ export function setStatus(next) {
  */
 export function nodeName(id) {
   const node = status.nodes.find((n) => n.id === id);
-  if (!node?.name) return id.length > 13 ? `${id.slice(0, 13)}…` : id;
+  if (!node && isUUID(id)) return `${status.former?.[id] ?? "unlisted node"}#${id.slice(-4)}`;
+  if (!node?.name) return abbreviate(id);
   const namesakes = status.nodes.filter((n) => n !== node && n.name === node.name && (isDown(node) || n.state !== "left"));
   if (namesakes.length === 0) return node.name;
   const port = node.addr.slice(node.addr.lastIndexOf(":")); // empty if it links only through the database

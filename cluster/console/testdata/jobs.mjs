@@ -52,6 +52,15 @@ try {
   assert.ok(await button("Retry all matching").isDisabled(), "successful jobs are not retried by accident");
   await change(`Retry job ${FAILED}`, "Yes, retry", "retry: 1 job changed");
 
+  await page.locator("#jobs-id").fill("7");
+  await button("Filter").click();
+  await page.locator("#job-counts").getByRole("link", { name: "all 1", exact: true }).waitFor();
+  await shot("one-job");
+  await page.locator("#job-counts").getByRole("link", { name: "pending 1", exact: true }).click();
+  await page.waitForURL(/#jobs\?id=7&state=pending$/);
+  await page.goto(`${base}#jobs`);
+  await rows(50);
+
   await page.getByLabel("Queue", { exact: true }).fill("bulk");
   await button("Filter").click();
   await firstID(120);

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-
-	"github.com/nines-go/nines/cluster"
 )
 
 // ActionRequest selects an action to run. It is the body of POST action.
@@ -48,18 +46,11 @@ func (h *Handler) serveForget(w http.ResponseWriter, r *http.Request) {
 	h.log.Info("forget", "node", p.Node, "client", r.RemoteAddr)
 	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.silence)
 	defer cancel()
-	err := h.cfg.Node.Forget(ctx, p.Node)
-
-	// The member is forgotten even if some peers have not confirmed that.
-	results := map[string]string{}
-	if silent, ok := errors.AsType[*cluster.PeersError](err); ok {
-		for id := range silent.Failed {
-			results[id] = "not reached: it does not respond, and is notified when it returns"
-		}
-		err = nil
+	result := ""
+	if err := h.cfg.Node.Forget(ctx, p.Node); err != nil {
+		result = h.redactor().text(err.Error())
 	}
-	results[h.cfg.Node.ID()] = h.redactor().text(errorText(err))
-	sendJSON(w, map[string]any{"results": results})
+	sendJSON(w, map[string]any{"results": map[string]string{h.cfg.Node.ID(): result}})
 }
 
 // readActionRequest checks that r is a POST and that actions are allowed, and decodes the body into

@@ -126,23 +126,6 @@ func TestDrainedNodeSaysHowItReturns(t *testing.T) {
 	})
 }
 
-func TestForgettingDoesNotFailBecauseOfAFrozenPeer(t *testing.T) {
-	simulated(t, func(t *testing.T, net *clustertest.Network) {
-		here, frozen, dead := startOperated(t, net, "a"), startOperated(t, net, "b"), startOperated(t, net, "c")
-		page := &member{page: serveInMemory(t, here.console)}
-		time.Sleep(3 * time.Second)
-		net.Kill("c")
-		dead.stop()
-		time.Sleep(30 * time.Second)
-
-		net.Pause("b")
-		require.Empty(t, resultsOf(t, page, "forget", `{"node": "`+dead.ID()+`"}`)[here.ID()])
-		net.Resume("b")
-		time.Sleep(time.Minute)
-		require.Len(t, frozen.Status().Members, 2)
-	})
-}
-
 func TestRestartedNodeLeavesItsNameButNoLink(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {
 		here, old := startOperated(t, net, "a"), startOperated(t, net, "b")

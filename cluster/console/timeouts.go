@@ -10,7 +10,7 @@ import (
 // them.
 type timeouts struct {
 	query      time.Duration // for a query to other nodes
-	silence    time.Duration // for a sign of life from a node that runs a command or forgets a member
+	silence    time.Duration // for a sign of life from a node during a command, and for forgetting
 	sharedList time.Duration // for a list that one node reads, usually from the database
 	jobRead    time.Duration
 	save       time.Duration

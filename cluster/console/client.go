@@ -46,8 +46,8 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 }
 
 // Act runs an action. It returns the result of each node that should run it, by ID: the text of an
-// error, or "" for success. A node whose text begins with "not reached" will not run the action. One
-// with "outcome unknown" may have run it or still run it, as may any node if Act returns an error.
+// error, or "" for success. A node whose text begins with "not reached" will not run the action.
+// One with "outcome unknown" may have run it or still run it, as may any node after an error.
 func (c *Client) Act(ctx context.Context, action ActionRequest) (map[string]string, error) {
 	return c.results(ctx, "action", action)
 }

@@ -15,8 +15,8 @@ import (
 )
 
 // A request to a frozen node stays queued, and is handled when that node returns. By then the
-// operator has been told that the node was not reached. A command, which is an action or a change of
-// the log level, therefore travels as an offer:
+// operator has been told that the node was not reached. A command, which is an action or a change
+// of the log level, therefore travels as an offer:
 //
 //  1. The sender sends the command with a ticket.
 //  2. Just before it starts the command, the receiver claims the ticket from the sender.
@@ -168,7 +168,7 @@ func (h *Handler) runOnPeer(ctx context.Context, id string, c command) string {
 	_, err = cluster.RequestJSON[struct{}](ctx, node, id, c.topic+offerSuffix, offer{ticket, body})
 	mayHaveStarted := !takeTicket(ticket)
 
-	// Release 0.2.0 needs this: it takes no offers. It has just responded, but cannot be stopped now.
+	// Release 0.2.0 needs this: it takes no offers, and a command to it cannot be withdrawn.
 	if errors.Is(err, cluster.ErrNoHandler) {
 		mayHaveStarted = true
 		_, err = node.Request(ctx, id, c.topic, body)

@@ -81,7 +81,7 @@ type editResponse struct {
 	Missed map[string]string `json:"missed,omitempty"` // why a node was not reached, by ID
 }
 
-// withMissed adds the members that are down to the outcome of an edit, and names them in its warning.
+// withMissed adds the members that are down to an outcome, and names them in its warning.
 func (h *Handler) withMissed(outcome inspect.Outcome) editResponse {
 	response := editResponse{outcome, map[string]string{}}
 	if len(outcome.Changes) == 0 {

@@ -243,8 +243,8 @@ func (h *Handler) status(ctx context.Context) Status {
 	return doc
 }
 
-// dropFormerLinks removes the links to processes that have left, restarted or been forgotten. A node
-// keeps such a link for a day, in case the process returns.
+// dropFormerLinks removes the links to processes that have left, restarted or been forgotten. A
+// node keeps such a link for a day, in case the process returns.
 func dropFormerLinks(nodes []NodeStatus) {
 	listed := map[string]bool{}
 	for _, n := range nodes {

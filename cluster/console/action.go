@@ -1,8 +1,8 @@
 package console
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -44,7 +44,7 @@ func (h *Handler) serveForget(w http.ResponseWriter, r *http.Request) {
 	}
 
 	h.log.Info("forget", "node", p.Node, "client", r.RemoteAddr)
-	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.query)
+	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.silence)
 	defer cancel()
 	result := ""
 	if err := h.cfg.Node.Forget(ctx, p.Node); err != nil {
@@ -82,28 +82,11 @@ func (h *Handler) findAction(p ActionRequest) (Action, error) {
 // dispatchAction runs an action on the nodes that p and a.Every select. It returns an error text,
 // or "", for each of them, including those that it cannot reach.
 func (h *Handler) dispatchAction(ctx context.Context, a Action, p ActionRequest) map[string]string {
-	results := map[string]string{}
-	self := h.cfg.Node.ID()
-
-	body, err := json.Marshal(p)
-	if err != nil {
-		return map[string]string{self: err.Error()}
+	c := command{topic: actionTopic, body: p, run: func() error { return h.runAction(ctx, a, p) }}
+	if a.Every {
+		return h.runOnAll(ctx, c)
 	}
-
-	switch {
-	case a.Every:
-		for id, reply := range h.cfg.Node.Gather(ctx, actionTopic, body) {
-			results[id] = errorText(reply.Err)
-		}
-		results[self] = errorText(h.runAction(ctx, a, p))
-		h.addMissed(results)
-	case p.Node == "" || p.Node == self:
-		results[self] = errorText(h.runAction(ctx, a, p))
-	default:
-		_, err := h.cfg.Node.Request(ctx, p.Node, actionTopic, body)
-		results[p.Node] = errorText(err)
-	}
-	return results
+	return h.runOnNode(ctx, cmp.Or(p.Node, h.cfg.Node.ID()), c)
 }
 
 // runAction runs an action on this node and redacts its error.
@@ -116,22 +99,14 @@ func (h *Handler) runAction(ctx context.Context, a Action, p ActionRequest) erro
 }
 
 // handleAction runs an action for the console of another node, which has authorized the request.
-func (h *Handler) handleAction(ctx context.Context, from string, payload []byte) ([]byte, error) {
-	if from == h.cfg.Node.ID() {
-		// Gather may include this node, but dispatchAction runs the action here itself.
-		return nil, nil
-	}
+func (h *Handler) handleAction(ctx context.Context, _ string, p ActionRequest) error {
 	if !h.cfg.AllowActions {
-		return nil, errors.New("actions are off on this node")
+		return errors.New("actions are off on this node")
 	}
 
-	var p ActionRequest
-	if err := json.Unmarshal(payload, &p); err != nil {
-		return nil, err
-	}
 	a, err := h.findAction(p)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return nil, h.runAction(ctx, a, p)
+	return h.runAction(ctx, a, p)
 }

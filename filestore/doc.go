@@ -51,7 +51,8 @@
 //     target after an interruption.
 //   - A rename and a copy inside an S3 server do not read the content, so they find no damage.
 //   - In a directory, an Append can overwrite the result of a write that stalls for two seconds in
-//     its last step. That write returns an error. If it is a Move to that key, its object is lost.
+//     its last step. That write returns an error. A Move to that key then keeps its object under
+//     the old key.
 //   - Stat on a network file system may be as old as its attribute cache. Get is always current.
 //   - The store cannot detect a disk or server that confirms a write and then drops it.
 //

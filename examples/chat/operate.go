@@ -65,15 +65,25 @@ func history(ctx context.Context, args []string, out io.Writer) int {
 	return cli.ExitDone
 }
 
+// drain is the Drain of the console and of "nines drain", followed by a wait.
 func drain(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("drain", flag.ContinueOnError)
 	c := program.NewTarget(flags)
 	node := flags.String("node", "", "`NAME` of the server to drain (default: the one at -url)")
-	grace := flags.Duration("grace", 3*time.Second, "how long to keep serving while proxies notice")
+	grace := flags.Duration("grace", 3*time.Second, "how long to wait afterwards, so that proxies notice")
 	if _, code, ok := program.Parse(flags, args); !ok {
 		return code
 	}
-	return c.Act(ctx, out, console.ActionRequest{Card: "chat", Action: "drain", Arg: grace.String(), Node: *node})
+	if *grace < 0 {
+		program.Complain(fmt.Errorf("-grace %v is negative: write it as 5s", *grace))
+		return cli.ExitUsage
+	}
+
+	code := c.Act(ctx, out, console.ActionRequest{Card: server.DrainCard, Action: "drain", Node: *node})
+	if code == cli.ExitDone {
+		time.Sleep(*grace)
+	}
+	return code
 }
 
 // examine is the command doctor. It examines all running servers. With -config and without -url, it

@@ -17,7 +17,6 @@ x-server: &server
     NINES_SERVICESETTINGS_ADMINTOKEN: ${NINES_TOKEN:?run chat keygen}
   volumes: ["files:/files"]
   depends_on: {db: {condition: service_healthy}, files: {condition: service_completed_successfully}}
-  pre_stop: [{command: [/chat, drain]}] # first out of the proxy's rotation, then SIGTERM
   stop_grace_period: 45s
   restart: unless-stopped
   ulimits: {nofile: 65536}

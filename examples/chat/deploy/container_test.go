@@ -29,13 +29,12 @@ func read(t *testing.T, file string) string {
 
 // container is what a file says of the process of one server.
 type container struct {
-	env     map[string]string
-	live    string // port and path
-	ready   string
-	preStop []string
+	env   map[string]string
+	live  string // port and path
+	ready string
 }
 
-// run does on a host of its own what an engine would do: start, probe, the hook before the stop,
+// run does on a host of its own what an engine would do: start, probe, an operator's command,
 // SIGTERM. Only database and folder are others.
 func (c container) run(t *testing.T) {
 	f := &fleet{Fabric: lab.NewFabric(t, addrs...), t: t, dir: t.TempDir()}
@@ -68,13 +67,14 @@ func (c container) run(t *testing.T) {
 	}
 	require.True(t, timing.Poll(timing.Timeout, func() bool { return probe(c.ready) == http.StatusOK }), "never ready")
 
-	require.Contains(t, read(t, "Dockerfile"), fmt.Sprintf("ENTRYPOINT [%q]", c.preStop[0]))
-	hook := f.Command(0, chat, c.preStop[1:]...)
-	hook.Env = server.Env
-	out, err := hook.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	require.Equal(t, http.StatusServiceUnavailable, probe(c.ready), "it is sent more work")
-	require.Equal(t, http.StatusOK, probe(c.live), "it is killed while it drains")
+	require.Contains(t, read(t, "Dockerfile"), `ENTRYPOINT ["/chat"]`)
+	drain := f.Command(0, chat, "drain")
+	drain.Env = server.Env
+	out, err := drain.CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "no other node is in service")
+	require.Equal(t, http.StatusOK, probe(c.ready))
+	require.Equal(t, http.StatusOK, probe(c.live))
 	require.NoError(t, server.Process.Signal(syscall.SIGTERM))
 	<-ended
 	require.NoError(t, failure)
@@ -88,7 +88,6 @@ func TestCompose(t *testing.T) {
 		Services map[string]struct {
 			Build       struct{ Context, Dockerfile string }
 			Environment map[string]string
-			PreStop     []struct{ Command []string } `yaml:"pre_stop"`
 			Command     any
 			Networks    map[string]map[string]string
 		}
@@ -107,7 +106,7 @@ func TestCompose(t *testing.T) {
 	}
 	require.Contains(t, proxy, "allow "+node.Environment["NINES_SERVICESETTINGS_TRUSTEDPROXIES"], "the console is for the engine's networks")
 
-	container{env: node.Environment, live: "8065/livez", ready: "8065/api/v4/system/ping", preStop: node.PreStop[0].Command}.run(t)
+	container{env: node.Environment, live: "8065/livez", ready: "8065/api/v4/system/ping"}.run(t)
 }
 
 // pod is the template of a StatefulSet.
@@ -122,9 +121,8 @@ type pod struct {
 				Name, Value string
 				From        map[string]map[string]string `yaml:"valueFrom"`
 			}
-			Lifecycle map[string]struct{ Exec struct{ Command []string } }
-			Live      httpProbe `yaml:"livenessProbe"`
-			Ready     httpProbe `yaml:"readinessProbe"`
+			Live  httpProbe `yaml:"livenessProbe"`
+			Ready httpProbe `yaml:"readinessProbe"`
 		}
 	}
 }
@@ -166,5 +164,5 @@ func TestKubernetes(t *testing.T) {
 		ports[p.Name] = p.Port
 	}
 	where := func(p httpProbe) string { return ports[p.Get.Port] + p.Get.Path }
-	container{env: env, live: where(spec.Live), ready: where(spec.Ready), preStop: spec.Lifecycle["preStop"].Exec.Command}.run(t)
+	container{env: env, live: where(spec.Live), ready: where(spec.Ready)}.run(t)
 }

@@ -82,7 +82,6 @@ spec:
             - {name: NINES_SQLSETTINGS_MAXOPENCONNS, value: "20"} # by default, PostgreSQL allows 100 for all pods
             - {name: NINES_FILESETTINGS_DIRECTORY, value: /files}
           envFrom: [{secretRef: {name: chat}}]
-          lifecycle: {preStop: {exec: {command: [/chat, drain]}}} # out of the Service before it ends; needs NINES_SERVICESETTINGS_ADMINTOKEN in the secret
           # Keep these two on /livez, which answers throughout a migration, however long that takes.
           startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, failureThreshold: 150}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5}

@@ -96,10 +96,12 @@ func TestAccessWithAnAdminToken(t *testing.T) {
 		require.Equal(t, []string{`Bearer realm="console"`}, res.Header.Values("WWW-Authenticate"))
 	}
 
-	s.press("chat", "drain", "0s")
+	s, _ = two(t, nil)
+	s.awaitText("/admin/ha/status.json", `"name": "b"`)
+	s.press(server.DrainCard, "drain", "")
 	for _, path := range []string{"/readyz", "/api/v4/system/ping"} {
-		require.NotContains(t, s.expect(http.StatusServiceUnavailable, "GET "+path+" HTTP/1.1"), "being stopped")
-		require.Contains(t, s.expect(http.StatusServiceUnavailable, "GET "+path+" HTTP/1.0", withToken), "being stopped")
+		require.NotContains(t, s.expect(http.StatusServiceUnavailable, "GET "+path+" HTTP/1.1"), "is draining")
+		require.Contains(t, s.expect(http.StatusServiceUnavailable, "GET "+path+" HTTP/1.0", withToken), "is draining")
 	}
 }
 

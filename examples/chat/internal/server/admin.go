@@ -2,11 +2,9 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/examples/chat/internal/api"
@@ -22,7 +20,7 @@ func (s *Server) adminHandler() http.Handler {
 	mux.HandleFunc("GET /admin/ha/doctor.json", func(w http.ResponseWriter, r *http.Request) { api.Reply(w, http.StatusOK, s.examineAll(r.Context())) })
 	mux.HandleFunc("GET /admin/ha/jobs.json", s.jobHistory)
 	mux.Handle("POST /admin/ha/extensions", s.api.SameOrigin(http.HandlerFunc(s.api.InstallExtension)))
-	mux.Handle("/admin/ha/", s.cancelAtShutdown(s.tryEdits(s.page)))
+	mux.Handle("/admin/ha/", s.cancelAtShutdown(redirectDrains(s.tryEdits(s.page))))
 	return s.admin(mux)
 }
 
@@ -57,33 +55,4 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 		list = append(list, info)
 	}
 	api.Reply(w, http.StatusOK, list)
-}
-
-// drainGrace is how long a drained server still serves requests and sockets by default. Proxies
-// check its readiness every 0.5 to 2 s.
-const drainGrace = 3 * time.Second
-
-// drain takes this server out of service and leaves the process running. The server stops being
-// ready, and hands its leadership and its jobs to others. After the grace period its sockets move
-// too, so that the process can then stop quickly. A drain cannot be undone.
-func (s *Server) drain(ctx context.Context, arg string) error {
-	grace := drainGrace
-	if arg != "" {
-		var err error
-		if grace, err = time.ParseDuration(arg); err != nil || grace < 0 {
-			return fmt.Errorf("%q is not a duration: write it as 5s", arg)
-		}
-	}
-
-	s.draining.Store(true)
-	s.log.Info("server drains for an operator", "grace", grace)
-
-	noticed := time.NewTimer(grace)
-	defer noticed.Stop()
-	err := errors.Join(s.node.Drain(ctx), s.work.Shutdown(ctx))
-	select {
-	case <-noticed.C:
-	case <-ctx.Done():
-	}
-	return errors.Join(err, s.hub.Shutdown(ctx))
 }

@@ -33,7 +33,7 @@ func (s *Server) handler() http.Handler {
 }
 
 // cancelAtShutdown cancels the console's requests at shutdown. Otherwise the App would wait for
-// an action, such as a drain, that can take minutes.
+// an action, such as a failover, that can take minutes.
 func (s *Server) cancelAtShutdown(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())

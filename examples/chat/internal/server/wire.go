@@ -223,11 +223,7 @@ func (s *Server) cards() []console.Card {
 		},
 		console.Of("files", s.files.Stats, s.proof.Check),
 		s.extensionCard(),
-		console.Of("chat", s.figures, s.check, console.Action{
-			Name: "drain",
-			Ask:  "how long to keep serving while proxies notice (default 3s)",
-			Run:  s.drain,
-		}).WithReadiness(console.Required),
+		console.Of("chat", s.figures, s.check).WithReadiness(console.Required),
 	}
 
 	if x := s.search; x != nil {

@@ -87,6 +87,9 @@ type ClusterSettings struct {
 	ForgetAfter    time.Duration `nines:"omitzero"` // how long a dead server is reported; 0 is 10 minutes
 	Links          string        `nines:"omitzero"` // path between servers: tcp (or empty), fallback or sql
 
+	// WorkerOnly marks a job server, to which the proxy sends no requests.
+	WorkerOnly bool `nines:"local,omitzero"`
+
 	// Mutual TLS between servers. Replacing the contents of the files needs no restart.
 	TLSCertFile string   `nines:"local"`
 	TLSKeyFile  string   `nines:"local"`

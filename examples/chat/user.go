@@ -21,6 +21,7 @@ func userCommands() []cli.Command {
 		changeUser("activate", "let a deactivated user sign in again"),
 		changeUser(resetPassword, "set a new password and end the user's sessions"),
 		changeUser("link", "give an account to the LDAP entry of the same name"),
+		changeUser("delete", "close an account for good; its name stays taken, and its messages stay"),
 	}
 }
 

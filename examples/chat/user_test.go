@@ -46,4 +46,9 @@ func TestUserCommands(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	require.NotContains(t, string(out), "battery")
 	require.Equal(t, http.StatusOK, signIn("battery staple"))
+
+	require.Equal(t, "ann is deleted\n", user(0, "delete", "ann"))
+	require.Equal(t, http.StatusUnauthorized, signIn("battery staple"))
+	require.Contains(t, user(1, "activate", "ann"), "cannot be undone")
+	require.JSONEq(t, `[]`, user(0, "list", "-json"))
 }

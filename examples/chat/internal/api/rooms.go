@@ -86,11 +86,11 @@ func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.Us
 
 	other, err := s.userNamed(r.Context(), in.name())
 	var room store.Room
-	if err == nil {
+	if err == nil && !other.Deleted {
 		room, err = s.store.Direct(r.Context(), user.Name, other.Name)
 	}
 	switch {
-	case errors.Is(err, store.ErrNotFound):
+	case errors.Is(err, store.ErrNotFound), other.Deleted:
 		Fail(w, http.StatusNotFound, "there is nobody of that name")
 		return
 	case err != nil:

@@ -30,7 +30,7 @@ var (
 // revokes the sessions that had to make room.
 func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.User, code int) {
 	if user.Deactivated() {
-		Fail(w, http.StatusUnauthorized, "this account is deactivated: ask the operator")
+		Fail(w, http.StatusUnauthorized, "this account is "+accountOf(user).State+": ask the operator")
 		return
 	}
 

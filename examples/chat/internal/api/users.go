@@ -17,7 +17,7 @@ const AccountPage = 1000
 type Account struct {
 	Name   string `json:"name"`
 	Source string `json:"source"` // local, file or ldap
-	State  string `json:"state"`  // active, deactivated, or removed (from its source)
+	State  string `json:"state"`  // active, deactivated, deleted, or removed (from its source)
 }
 
 func accountOf(u store.User) Account {
@@ -30,6 +30,8 @@ func accountOf(u store.User) Account {
 	}
 
 	switch {
+	case u.Deleted:
+		a.State = "deleted"
 	case u.Deactivated():
 		a.State = "deactivated"
 	case u.Credential() == store.RemovedFromLDAP, u.FromFile() && u.Credential() == "":
@@ -41,7 +43,7 @@ func accountOf(u store.User) Account {
 // AccountChange is an operator's request to change a user.
 type AccountChange struct {
 	Name     string `json:"name"`
-	Action   string `json:"action"` // deactivate, activate, reset-password or link
+	Action   string `json:"action"` // deactivate, activate, reset-password, link or delete
 	Password string `json:"password,omitempty"`
 }
 
@@ -84,12 +86,17 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		s.Broken(w, r, err)
 		return
+	case u.Deleted && in.Action != "delete":
+		Fail(w, http.StatusConflict, fmt.Sprintf("the user %q was deleted, which cannot be undone: use another name", u.Name))
+		return
 	}
 
 	var ended []string
 	switch in.Action {
 	case "activate", "deactivate":
 		ended, err = s.store.SetActive(ctx, u.ID, in.Action == "activate")
+	case "delete":
+		ended, err = s.store.DeleteUser(ctx, u.ID)
 	case "reset-password":
 		if u.FromLDAP() || (u.FromFile() && s.Config().DirectorySettings.Path != "") {
 			Fail(w, http.StatusConflict, fmt.Sprintf("the password of %q is kept in the directory: change it there", u.Name))
@@ -114,7 +121,7 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	default:
-		Fail(w, http.StatusBadRequest, "the action is not deactivate, activate, reset-password or link")
+		Fail(w, http.StatusBadRequest, "the action is not deactivate, activate, reset-password, link or delete")
 		return
 	}
 

@@ -20,8 +20,8 @@ const (
 	deactivatedMark = "!" // precedes the credential of an account that an operator has deactivated
 )
 
-// Deactivated reports whether an operator has deactivated the account.
-func (u User) Deactivated() bool { return strings.HasPrefix(u.Password, deactivatedMark) }
+// Deactivated reports whether an operator has deactivated or deleted the account.
+func (u User) Deactivated() bool { return u.Deleted || strings.HasPrefix(u.Password, deactivatedMark) }
 
 // Credential returns the account's bcrypt hash, InLDAP, RemovedFromLDAP or "".
 func (u User) Credential() string { return strings.TrimPrefix(u.Password, deactivatedMark) }
@@ -53,7 +53,7 @@ func deriveID(space uuid.UUID, text string) (id string) {
 // UserByID finds an account on the master, or returns ErrNotFound.
 func (s *Store) UserByID(ctx context.Context, id string) (u User, err error) {
 	m := s.db.Master()
-	err = m.GetContext(ctx, &u, m.Rebind(`SELECT id, name, password FROM chat_users WHERE id=?`), id)
+	err = m.GetContext(ctx, &u, m.Rebind(`SELECT `+userColumns+` FROM chat_users WHERE id=?`), id)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrNotFound
 	}
@@ -92,13 +92,31 @@ func (s *Store) SetActive(ctx context.Context, id string, active bool) (ended []
 	})
 }
 
+// DeleteUser erases an account's credential and read positions for good, and ends and returns its
+// sessions. The row stays, because messages, files and direct rooms belong to a name, and must not
+// pass to another person. Release 0.2.0 reads it as a deactivated account.
+func (s *Store) DeleteUser(ctx context.Context, id string) (ended []string, err error) {
+	err = s.withUserLocked(ctx, id, func(tx *sqlx.Tx, u User) error {
+		mark := tx.Rebind(`UPDATE chat_users SET password=?, created_at=-1 WHERE id=?`)
+		if _, err := tx.ExecContext(ctx, mark, deactivatedMark, id); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, tx.Rebind(`DELETE FROM chat_reads WHERE user_name=?`), u.Name); err != nil {
+			return err
+		}
+		ended, err = endSessions(ctx, tx, id, "")
+		return err
+	})
+	return ended, err
+}
+
 // updateAccount sets the password column to the result of next. If that changes the column, it ends
-// and returns the account's sessions.
+// and returns the account's sessions. A deleted account never changes.
 func (s *Store) updateAccount(ctx context.Context, id string, next func(User) string) (ended []string, err error) {
 	err = s.withUserLocked(ctx, id, func(tx *sqlx.Tx, u User) error {
 		password := next(u)
 		ended = nil
-		if password == u.Password {
+		if password == u.Password || u.Deleted {
 			return nil
 		}
 

@@ -16,7 +16,15 @@ type User struct {
 	ID       string `db:"id" json:"id"`
 	Name     string `db:"name" json:"username"`
 	Password string `db:"password" json:"-"` // see Credential; empty: no password signs in, or it was not read
+	Deleted  bool   `db:"deleted" json:"-"`  // see DeleteUser
 }
+
+// A deleted account is marked by a negative time of creation. No release changes that column, whereas
+// a directory sync of release 0.2.0 would overwrite a mark in the password.
+const (
+	userColumns = `id, name, password, created_at<0 AS deleted`
+	notDeleted  = `created_at>=0`
+)
 
 // CreateUser adds an account, or returns ErrTaken. Earlier messages count as read.
 func (s *Store) CreateUser(ctx context.Context, name, password string) (User, error) {
@@ -29,8 +37,8 @@ func (s *Store) CreateUser(ctx context.Context, name, password string) (User, er
 	return u, err
 }
 
-// User finds an account by its name. It reads the master, so that an old password stops working as
-// soon as it is changed.
+// User finds an account by its name, even a deleted one. It reads the master, so that an old password
+// stops working as soon as it is changed.
 func (s *Store) User(ctx context.Context, name string) (User, error) {
 	if strings.ContainsRune(name, 0) {
 		return User{}, ErrNotFound
@@ -38,7 +46,7 @@ func (s *Store) User(ctx context.Context, name string) (User, error) {
 
 	var u User
 	m := s.db.Master()
-	query := `SELECT id, name, password FROM chat_users WHERE ` + s.nameColumn(name) + `=?`
+	query := `SELECT ` + userColumns + ` FROM chat_users WHERE ` + s.nameColumn(name) + `=?`
 	err := m.GetContext(ctx, &u, m.Rebind(query), name)
 	if errors.Is(err, sql.ErrNoRows) || (err == nil && u.Name != name) { // MySQL ignores accents.
 		return User{}, ErrNotFound
@@ -59,7 +67,7 @@ func (s *Store) nameColumn(name string) string {
 func (s *Store) Names(ctx context.Context, prefix string, limit int) ([]string, error) {
 	names := []string{}
 	like := strings.NewReplacer("!", "!!", "%", "!%", "_", "!_").Replace(prefix) + "%"
-	query := s.db.Master().Rebind(`SELECT name FROM chat_users WHERE ` + s.nameColumn(prefix) + ` LIKE ? ESCAPE '!' ORDER BY name LIMIT ?`)
+	query := s.db.Master().Rebind(`SELECT name FROM chat_users WHERE ` + notDeleted + ` AND ` + s.nameColumn(prefix) + ` LIKE ? ESCAPE '!' ORDER BY name LIMIT ?`)
 	err := s.db.Replica().SelectContext(ctx, &names, query, like, limit)
 	return names, err
 }
@@ -90,7 +98,7 @@ func (s *Store) withUserLocked(ctx context.Context, user string, fn func(tx *sql
 		}
 
 		var now User
-		err := tx.GetContext(ctx, &now, tx.Rebind(`SELECT id, name, password FROM chat_users WHERE id=?`), user)
+		err := tx.GetContext(ctx, &now, tx.Rebind(`SELECT `+userColumns+` FROM chat_users WHERE id=?`), user)
 		if errors.Is(err, sql.ErrNoRows) {
 			err = ErrNotFound
 		}

@@ -20,19 +20,23 @@ var columns = []string{"seq", "time", "id", "room", "user", "text", "file", "fin
 
 const timeLayout = "2006-01-02T15:04:05.000Z"
 
-// encodeCSV writes RFC 4180. Unlike encoding/csv it quotes every text, so that a spreadsheet that
-// splits at commas and at other characters starts no cell inside one.
-func encodeCSV(list []store.Message) ([]byte, error) {
-	var file bytes.Buffer
-	file.WriteString(strings.Join(columns, ",") + "\r\n")
+// CSVHeader is the first line of a CSV file.
+var CSVHeader = strings.Join(columns, ",") + "\r\n"
+
+func encodeCSV(list []store.Message) ([]byte, error) { return AppendCSV([]byte(CSVHeader), list), nil }
+
+// AppendCSV appends a row of RFC 4180 for each message. Unlike encoding/csv it quotes every text, so
+// that a spreadsheet that splits at commas and at other characters starts no cell inside one.
+func AppendCSV(start []byte, list []store.Message) []byte {
+	file := bytes.NewBuffer(start)
 	for _, m := range list {
-		fmt.Fprintf(&file, "%d,%s", m.Seq, time.UnixMilli(m.At).UTC().Format(timeLayout))
+		fmt.Fprintf(file, "%d,%s", m.Seq, time.UnixMilli(m.At).UTC().Format(timeLayout))
 		for _, text := range []string{m.ID, m.Room, m.User, m.Text, m.File, Fingerprint(m)} {
 			file.WriteString(`,"` + strings.ReplaceAll(inert(text), `"`, `""`) + `"`)
 		}
 		file.WriteString("\r\n")
 	}
-	return file.Bytes(), nil
+	return file.Bytes()
 }
 
 // blank matches what an importer may drop from the start of a cell: quotes, white space and

@@ -20,6 +20,8 @@ func (s *Server) adminHandler() http.Handler {
 	mux.HandleFunc("GET /admin/ha/doctor.json", func(w http.ResponseWriter, r *http.Request) { api.Reply(w, http.StatusOK, s.examineAll(r.Context())) })
 	mux.HandleFunc("GET /admin/ha/jobs.json", s.jobHistory)
 	mux.Handle("POST /admin/ha/extensions", s.api.SameOrigin(http.HandlerFunc(s.api.InstallExtension)))
+	mux.Handle("POST /admin/ha/reports", s.api.SameOrigin(s.withReports(s.createReport)))
+	mux.Handle("GET /admin/ha/reports/{name}", s.withReports(s.serveReport))
 	mux.Handle("/admin/ha/", s.cancelAtShutdown(redirectDrains(s.tryEdits(s.page))))
 	return s.admin(mux)
 }

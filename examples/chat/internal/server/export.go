@@ -51,6 +51,9 @@ func (s *Server) addExport() error {
 	if err := jobs.AddWorker(s.work, s.export, &jobs.WorkerOptions{Timeout: time.Hour}); err != nil {
 		return err
 	}
+	if err := jobs.AddWorker(s.work, s.writeReport, &jobs.WorkerOptions{Timeout: 24 * time.Hour, MaxAttempts: 8}); err != nil {
+		return err
+	}
 	return s.work.Schedule("export", jobs.Daily(s.cfg.MessageExportSettings.DailyRunTime), messageExport{}, nil)
 }
 

@@ -46,8 +46,9 @@ var protections = []struct {
 		PasswordSettings.Symbol`, isBool(false), anyPassword},
 	{`FileSettings.EnableFileAttachments FileSettings.EnableMobileUpload
 		FileSettings.EnableMobileDownload`, isBool(true), "every user can upload and download files"},
-	{"ComplianceSettings.Enable ExperimentalAuditSettings.FileEnabled", isBool(false),
-		"this server writes no compliance reports and no audit log (see MessageExportSettings)"},
+	{"ComplianceSettings.Enable", isBool(false),
+		"this server writes reports only with MessageExportSettings.EnableExport, when `chat report create` asks for one"},
+	{"ExperimentalAuditSettings.FileEnabled", isBool(false), "this server writes no audit log (see MessageExportSettings)"},
 }
 
 const (

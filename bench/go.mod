@@ -31,9 +31,9 @@ require (
 	github.com/nines-go/nines/wsfanout/redisbroker v0.0.0-00010101000000-000000000000
 	github.com/nines-go/nines/wsfanout/wscentrifuge v0.0.0-00010101000000-000000000000
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/riverqueue/river v0.53.0
-	github.com/riverqueue/river/riverdriver v0.53.0
-	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.53.0
+	github.com/riverqueue/river v0.52.0
+	github.com/riverqueue/river/riverdriver v0.52.0
+	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.52.0
 	github.com/riverqueue/river/riverdriver/riversqlite v0.52.0
 	gocloud.dev v0.51.0
 	google.golang.org/grpc v1.86.0
@@ -109,8 +109,8 @@ require (
 	github.com/quagmt/udecimal v1.10.1 // indirect
 	github.com/redis/rueidis v1.0.79 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
-	github.com/riverqueue/river/rivershared v0.53.0 // indirect
-	github.com/riverqueue/river/rivertype v0.53.0 // indirect
+	github.com/riverqueue/river/rivershared v0.52.0 // indirect
+	github.com/riverqueue/river/rivertype v0.52.0 // indirect
 	github.com/rs/xid v1.6.0 // indirect
 	github.com/sean-/seed v0.0.0-20170313163322-e2103e2c3529 // indirect
 	github.com/tidwall/gjson v1.20.0 // indirect

@@ -27,10 +27,12 @@ func TestPage(t *testing.T) {
 	require.NoError(t, os.CopyFS(dir, os.DirFS("static")))
 	require.NoError(t, os.CopyFS(dir, os.DirFS("testdata")))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "package.json"), []byte(`{"type":"module"}`), 0o600))
-	cmd := exec.CommandContext(t.Context(), node, "page.test.mjs")
-	cmd.Dir = dir
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	for _, script := range []string{"page.test.mjs", "timeline.test.mjs", "kept.test.mjs"} {
+		cmd := exec.CommandContext(t.Context(), node, script)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		assert.NoError(t, err, "%s", out)
+	}
 }
 
 // TestStrictPolicyIsKept looks for what a content security policy without unsafe-inline refuses.
@@ -61,7 +63,7 @@ func TestHandler(t *testing.T) {
 }
 
 // During an upgrade, a proxy gives one page the scripts of both releases. The page stays blank if
-// one of them uses a name that the other's script lacks.
+// one of them uses a name that the other's script lacks. app.js loads new scripts with importNew.
 func TestScriptsUseOnlyReleasedExports(t *testing.T) {
 	previous := filepath.Join(release.Previous(t).Dir, "examples/chat/internal/web/static")
 	scripts, err := filepath.Glob("static/*.js")

@@ -18,11 +18,18 @@ const asUser = (path) => (session.user ? `${path}${path.includes("?") ? "&" : "?
 
 const wait = (ms) => new Promise((done) => setTimeout(done, ms));
 
+const NO_RESPONSE = "no server responds just now: try again";
+
+// A browser's own words for this, such as "signal timed out", mean nothing to a user.
+function noResponse() {
+  throw new Failure(503, NO_RESPONSE);
+}
+
 async function answerOf(r, path) {
-  const answer = r.status === 204 ? null : await r.json().catch(() => null);
+  const answer = r.status === 204 ? null : await r.json().catch(() => (r.ok ? noResponse() : null));
   if (r.ok) return answer;
   if (r.status === 401 && path !== "/api/v4/users/login") session.ended();
-  const f = new Failure(r.status, answer?.message ?? (r.status >= 502 ? "no server responds just now: try again" : `the server answered ${r.status}`));
+  const f = new Failure(r.status, answer?.message ?? (r.status >= 502 ? NO_RESPONSE : `the server answered ${r.status}`));
   f.after = Number(r.headers.get("Retry-After")) * 1000;
   throw f;
 }
@@ -33,7 +40,7 @@ async function once(method, path, body) {
     o.headers["Content-Type"] = "application/json";
     o.body = JSON.stringify(body);
   }
-  return answerOf(await fetch(asUser(path), o), path);
+  return answerOf(await fetch(asUser(path), o).catch(noResponse), path);
 }
 
 /** Calls once. */

@@ -15,10 +15,32 @@ import { reconcile } from "./view.js";
 import * as writing from "./write.js";
 
 const $ = (id) => document.getElementById(id);
+
+/**
+ * Imports a script that the servers of the previous release lack. During an upgrade, a proxy may ask
+ * one of those. A browser remembers a failed import, so each attempt has its own URL.
+ * @param {string} name
+ */
+async function importNew(name) {
+  for (let attempt = 0; attempt < 30; attempt++) {
+    try {
+      return await import(attempt ? `./${name}?try=${attempt}` : `./${name}`);
+    } catch {
+      await new Promise((done) => setTimeout(done, Math.random() * 100 * attempt));
+    }
+  }
+  location.reload(); // The upgrade may have been rolled back.
+  throw new Error(`no server has ${name}`);
+}
+
+const [storage, { Scroller }, { Search }, { Timeline }] = await Promise.all(["kept.js", "scroll.js", "search.js", "timeline.js"].map(importNew));
+
 const client = newID(); // of this page; its numbers begin at 1
 const ledger = new Ledger();
 const rooms = new Map();
+const timelines = new Map(); // by room
 const outboxes = new Map();
+let userID = "", kept = null;
 let me = null, demo = false, live = null, node = "", current = null, found = null;
 
 // Coming and going.
@@ -30,7 +52,7 @@ async function start() {
   let config = await readConfig("");
   demo = config.demo;
   if (demo) { // Each window has its own user, and a new one has none.
-    const name = sessionStorage.getItem("user");
+    const name = storage.read("sessionStorage", "user");
     config = name ? await readConfig(`?as=${encodeURIComponent(name)}`) : {};
   }
   status("");
@@ -40,8 +62,10 @@ async function start() {
 }
 
 async function enter(user) {
-  if (demo) sessionStorage.setItem("user", user.username);
-  if (session.user && session.user !== user.username) return restart(); // nothing of the one before is left
+  if (demo) storage.write("sessionStorage", "user", user.username);
+  if (userID && userID !== user.id) return restart(); // nothing of the one before is left
+  userID = user.id;
+  kept ??= new storage.Kept(userID);
   session.user = user.username;
   const list = await persist("GET", "/api/v4/rooms");
   me = user.username;
@@ -55,7 +79,7 @@ async function enter(user) {
   });
   takeRooms(list);
   for (const r of rooms.values()) { // of before, when the same user signs in again
-    r.live = r.loaded = false;
+    r.live = false;
     live.subscribe(r.topic);
   }
   for (const o of outboxes.values()) o.resume();
@@ -82,13 +106,28 @@ function restart() {
   location.reload();
 }
 
+// The next person at this browser must find nothing of a user who has signed out.
+function signedOut() {
+  kept.clear();
+  restart();
+}
+
 session.ended = () => me && leave("You have been signed out.");
 
 // The socket.
 
+let wasLost = false; // the banner says that the page is reconnecting
+
 function status(text) {
   $("banner").textContent = text;
   $("banner").hidden = !text;
+}
+
+// The banner promises only what the browser's storage can keep.
+function reconnecting() {
+  if (!wasLost) return;
+  status(kept.works() ? "Reconnecting… what you write is kept and sent."
+    : "Reconnecting… this browser cannot store what you write, so leave this page open until it is sent.");
 }
 
 function hello(h) {
@@ -98,6 +137,8 @@ function hello(h) {
 
 function state(s, detail) {
   $("lamp").className = s === "connected" ? "lamp on" : "lamp off";
+  if (s !== "connected") node = "";
+  if (s !== "connecting") wasLost = s === "waiting";
   if (!live && s !== "connecting") return;
   if (s === "connected") {
     status("");
@@ -107,18 +148,19 @@ function state(s, detail) {
     if (detail?.code === 4009) status("This page was opened elsewhere.");
     else leave("You have been signed out.");
   } else if (s === "waiting") {
-    status("Reconnecting… what you write is kept and sent.");
+    reconnecting();
     call("GET", "/api/v4/users/me").catch(() => {}); // a browser does not report why a socket was refused
   }
   draw();
 }
 
 // History is read once the subscription has started, so that the socket delivers all later messages.
-function subscribed({ topic }) {
+function subscribed({ topic, kind }) {
   const room = byTopic(topic);
   if (!room) return;
   room.live = true;
-  if (room === current && !room.loaded) history(room);
+  if (kind === "fresh") timelines.get(room).gap(false); // after a new sign-in, nothing is replayed
+  if (room === current) timelines.get(room).load();
 }
 
 const byTopic = (topic) => (topic.startsWith("room:") ? rooms.get(topic.slice(5)) : undefined);
@@ -138,7 +180,7 @@ function take(m) {
   if (m.filled) ledger.note(m.data);
   else ledger.deliver(m.data);
   room.typing.delete(m.data.user);
-  room.add({ ...m.data });
+  timelines.get(room).receive({ ...m.data }, m.filled);
   room.count(m.data, me);
   draw();
 }
@@ -156,9 +198,7 @@ function own(data) {
 function gap(g) {
   const room = byTopic(g.topic);
   if (!room) return (listRooms(), extensions.load(me));
-  if (!g.filled && room.loaded) history(room);
-  room.notes.push({ after: room.newest, text: g.filled ? "The connection was lost here; what was missed follows." : "Something may be missing here; history is read again." });
-  draw();
+  timelines.get(room).gap(g.filled);
 }
 
 // Rooms.
@@ -167,6 +207,10 @@ function addRoom(r) {
   if (!rooms.has(r.id)) {
     const room = new Room(r);
     rooms.set(r.id, room);
+    timelines.set(room, new Timeline(room, ledger, draw));
+    room.draft = kept.draft(room.id);
+    // An Outbox of the previous release cannot restore. The messages then wait for the next load.
+    for (const m of kept.unsent(room.id)) outbox(room).restore?.(m);
     live?.subscribe(room.topic);
     draw();
   }
@@ -180,30 +224,14 @@ function takeRooms(list) {
 
 const listRooms = () => call("GET", "/api/v4/rooms").then(takeRooms, () => {}); // the next connection asks again
 
-async function history(room, before = 0) {
-  room.loaded = true;
-  try {
-    const limit = before ? 100 : 200;
-    const list = await call("GET", `/api/v4/rooms/${encodeURIComponent(room.id)}/messages?limit=${limit}${before ? `&before=${before}` : ""}`);
-    for (const m of list) {
-      ledger.note(m);
-      room.add(m);
-    }
-    if (list.length < limit) room.whole = true;
-    if (before) room.show += list.length;
-  } catch (e) {
-    room.loaded = before > 0;
-    if (!room.loaded && live) setTimeout(() => room.loaded || room !== current || history(room), e.after || 1000);
-  }
-  draw();
-}
-
 function open(room) {
   if (!room) return;
   if (room !== current) writing.turn(room);
+  timelines.get(current)?.toEnd(); // so that it can forget old messages
   current = room;
-  found = null;
-  if (room.live && !room.loaded) history(room);
+  found = hit = null;
+  timelines.get(room).toEnd();
+  if (room.live) timelines.get(room).load();
   window.history.replaceState(null, "", `#${encodeURIComponent(room.id)}`);
   menu(false);
   $("write").hidden = false; // or it cannot have the focus
@@ -227,7 +255,7 @@ setInterval(presence, 4000);
 // markRead tells the server, and so the other devices, what is in view.
 let marking = null;
 function markRead() {
-  if (!live || document.hidden || found || !stuck || !current.loaded || current.newest <= current.read) return;
+  if (!live || document.hidden || found || !timelines.get(current).following || !current.loaded || current.newest <= current.read) return;
   current.seen(current.newest);
   const room = current;
   marking ??= setTimeout(async () => {
@@ -250,10 +278,10 @@ document.addEventListener("keydown", (e) => {
 document.querySelector(".talk").addEventListener("click", () => menu(false));
 
 const openNew = (r) => open(addRoom(r));
-dialogs.setUp({ open: openNew, user: () => me, demo: () => demo, leave: restart });
+dialogs.setUp({ open: openNew, user: () => me, demo: () => demo, leave: signedOut });
 const write = (username) => call("POST", "/api/v4/directs", { username }).then(openNew, (e) => {
   current.notes.push({ after: current.newest, text: `The messages with ${username} were not opened: ${e.message}` });
-  draw(true);
+  toNewest();
 });
 
 // Writing.
@@ -262,8 +290,8 @@ function outbox(room) {
   let o = outboxes.get(room.id);
   if (!o) {
     o = new Outbox(room.id, client, me, (m) => {
-      if (!room.add(m) && m.state === "") room.settle(m);
-      if (m.state === "") ledger.note(m);
+      room.add(m);
+      if (m.state === "") sent(room, m);
       draw();
     });
     outboxes.set(room.id, o);
@@ -271,10 +299,25 @@ function outbox(room) {
   return o;
 }
 
+function sent(room, m) {
+  kept.remove(m);
+  ledger.note(m);
+  reconnecting();
+  if (room.messages.get(m.id) !== m) return;
+  if (m.seq) room.settle(m);
+  else room.remove(m); // Another page has sent it, and the socket or the history brings it.
+}
+
+function keepDraft() {
+  kept.setDraft(current.id, $("text").value);
+  reconnecting();
+}
+
 writing.setUp({
   send(room, text, file) {
-    outbox(room).send(extensions.spoken(text), file);
-    draw(true);
+    kept.add(outbox(room).send(extensions.spoken(text), file));
+    keepDraft();
+    if (room === current && !found) toNewest();
   },
   typing: (room) => live?.state === "connected" && live.publish(room.topic, { type: "typing" }).catch(() => {}),
   failed(room, text) {
@@ -283,7 +326,10 @@ writing.setUp({
   },
 });
 
-$("text").addEventListener("input", () => draw());
+$("text").addEventListener("input", () => {
+  keepDraft();
+  draw(timelines.get(current).following); // Resizing the box scrolls the list, but the user has not.
+});
 extensions.setUp(draw);
 
 let loading = null, loaded = 0;
@@ -295,21 +341,17 @@ $("load").addEventListener("change", (e) => {
 });
 
 window.addEventListener("beforeunload", (e) => {
-  const unsent = writing.busy() || [...outboxes.values()].some((o) => o.waiting > 0);
+  const unsent = writing.busy() || kept?.incomplete || [...outboxes.values()].some((o) => o.waiting > 0);
   if (unsent && !restarting) e.preventDefault();
 });
 
 // Searching.
 
-$("find").addEventListener("submit", async (e) => {
+$("find").addEventListener("submit", (e) => {
   e.preventDefault();
   const q = $("query").value.trim();
   if (!q) return closeFound();
-  try {
-    found = { q, list: await call("GET", `/api/v4/search?q=${encodeURIComponent(q)}`) };
-  } catch (err) {
-    found = { q, list: [], error: err.message };
-  }
+  found = new Search(q, draw);
   draw();
   log.focus();
 });
@@ -320,33 +362,35 @@ function closeFound() {
 }
 $("found-close").addEventListener("click", closeFound);
 
-// show opens the room of a message that was found, with its history up to there.
-async function show(m) {
+// show opens the room of a message that was found, at that message.
+async function show(result) {
+  const m = { ...result };
+  delete m.where; // or the room would draw it as a result
   const room = rooms.get(m.room);
   open(room);
-  for (let n = 0; n < 20 && !room.messages.has(m.id) && !room.whole; n++) await history(room, room.oldest);
-  room.show = Math.max(room.show, room.sorted.length);
-  stuck = false;
+  if (!await timelines.get(room).jump(m)) return;
+  hit = { id: m.id, centered: false };
   draw();
-  requestAnimationFrame(() => requestAnimationFrame(() => {
-    const e = [...log.children].find((x) => x.dataset.key === m.id);
-    e?.scrollIntoView({ block: "center" });
-    e?.classList.add("shown");
-    scrolled(); // also where there is nothing to scroll
-  }));
 }
 
 // Drawing, once a frame.
 
 const log = $("log");
+const scroller = new Scroller(log, (atEnd) => {
+  if (found || !current) return;
+  timelines.get(current).follow(atEnd);
+  if (atEnd) draw(); // what has come into view is read
+});
 let drawing = false;
 let toEnd = false;
-let stuck = true; // the newest message is in view, and stays so
-function scrolled() {
-  stuck = log.scrollHeight - log.scrollTop - log.clientHeight < 80;
-  if (stuck && me && current) draw(); // what has come into view is read
+let hit = null; // the message that was opened from a search
+
+function toNewest() {
+  hit = null;
+  timelines.get(current).toEnd();
+  draw(true);
 }
-log.addEventListener("scroll", scrolled);
+
 function draw(end = false) {
   toEnd ||= end === true;
   if (drawing) return;
@@ -360,15 +404,14 @@ function draw(end = false) {
 const actions = {
   again: (m) => outbox(rooms.get(m.room)).again(m),
   drop: (m) => {
+    kept.remove(m);
     rooms.get(m.room).remove(m);
     outbox(rooms.get(m.room)).drop(m);
     draw();
   },
-  older: (room) => {
-    if (room.show < room.sorted.length) room.show += 100;
-    else history(room, room.oldest);
-    draw();
-  },
+  older: () => timelines.get(current).older(),
+  newer: () => timelines.get(current).newer(),
+  newest: toNewest,
   show,
 };
 
@@ -379,23 +422,44 @@ function typingText() {
   return names.length ? `${names.join(", ")} ${names.length > 1 ? "are" : "is"} typing…` : "";
 }
 
+function paintRoom(timeline) {
+  const change = () => reconcile(log, roomItems(timeline.view, actions));
+  if (toEnd) timeline.follow(true);
+
+  if (hit && !hit.centered) {
+    change();
+    scroller.center(hit.id);
+    hit.centered = true;
+    timeline.follow(scroller.atEnd);
+  } else if (timeline.following) {
+    change();
+    scroller.toEnd();
+  } else {
+    scroller.keep(change);
+    timeline.follow(scroller.atEnd);
+  }
+  if (hit) scroller.find(hit.id)?.classList.add("shown");
+}
+
+let paintedSearch = null;
+function paintFound() {
+  reconcile(log, found.items(() => foundItems(found, rooms, actions)));
+  if (found !== paintedSearch) scroller.to(0);
+  paintedSearch = found;
+}
+
 function paint() {
+  const timeline = timelines.get(current);
   const { lost, duplicates } = ledger;
   $("where-text").textContent = node ? `you are on ${node} · lost ${lost} · duplicates ${duplicates}` : "connecting";
   $("where").classList.toggle("bad", lost + duplicates > 0);
   $("room-name").textContent = found ? `Found for “${found.q}”` : current.direct ? current.name : `# ${current.name}`;
   $("found-close").hidden = !found;
   $("write").hidden = $("typing").hidden = !!found;
-  $("typing").textContent = writing.busy() || extensions.hint($("text").value) || typingText();
+  $("typing").textContent = writing.busy() || extensions.hint($("text").value) || timeline.status || typingText();
 
-  const height = log.scrollHeight, top = log.scrollTop;
-  const first = log.querySelector(".msg")?.dataset.key;
-  reconcile(log, found ? foundItems(found, rooms, actions) : roomItems(current, actions));
-  if (found) log.scrollTop = 0;
-  else if (stuck || toEnd) {
-    log.scrollTop = log.scrollHeight;
-    stuck = true;
-  } else if (log.querySelector(".msg")?.dataset.key !== first) log.scrollTop = top + log.scrollHeight - height;
+  if (found) paintFound();
+  else paintRoom(timeline);
   toEnd = false;
   markRead();
   side.paint({ rooms, current, me, open, write });

@@ -12,6 +12,7 @@ export function setUp(isDemo, entered) {
 }
 
 export function show(error) {
+  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
   $("app").hidden = true;
   $("door").hidden = false;
   $("sign-error").textContent = error;

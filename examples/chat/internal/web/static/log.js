@@ -5,16 +5,19 @@ import { dayOf, dayText, el, message } from "./view.js";
 
 const item = (m, first, actions) => ({ key: m.id, sign: `${m.state ?? ""} ${first} ${m.at} ${drawn()}`, make: () => message(m, first, actions) });
 
-/** Items of a room for reconcile. actions.older is called for more of its history. */
+const button = (kind, text, onclick) => el("button", { type: "button", class: kind, onclick }, text);
+
+/** Items of a room for reconcile. actions.older, newer and newest are called for other parts of its history. */
 export function roomItems(room, actions) {
   const items = [];
   const list = room.sorted.slice(-room.show);
+  if (!room.loaded) items.push({ key: "loading", sign: "", make: () => el("li", { class: "aside" }, "Loading the messages…") });
   if (room.loaded && (!room.whole || list.length < room.sorted.length) && list.length > 0) {
-    items.push({ key: "older", sign: "", make: () => el("li", {}, el("button", { type: "button", class: "older", onclick: () => actions.older(room) }, "Older messages")) });
+    items.push({ key: "older", sign: room.name, make: () => el("li", {}, button("older", "Older messages", () => actions.older(room))) });
   }
   if (room.loaded && list.length === 0) {
     const text = room.direct ? `Only you and ${room.name} can read what is written here.` : "Nothing has been said here yet. Begin!";
-    items.push({ key: "empty", sign: "", make: () => el("li", { class: "empty" }, text) });
+    items.push({ key: "empty", sign: text, make: () => el("li", { class: "empty" }, text) });
   }
   let before = null;
   const days = new Set();
@@ -26,12 +29,16 @@ export function roomItems(room, actions) {
   for (const m of list) {
     if (!before || dayOf(before.at) !== dayOf(m.at)) {
       const key = `day ${dayOf(m.at)}`;
-      if (!days.has(key)) items.push({ key, sign: "", make: () => el("li", { class: "day" }, dayText(m.at)) });
+      if (!days.has(key)) items.push({ key, sign: dayText(m.at), make: () => el("li", { class: "day" }, dayText(m.at)) });
       days.add(key);
     }
     items.push(item(m, !before || before.user !== m.user || m.at - before.at > 300000 || dayOf(before.at) !== dayOf(m.at), actions));
     if (m.seq) noted(m.seq);
     before = m;
+  }
+  if (room.behind) {
+    const make = () => el("li", { class: "more" }, button("newer", "Newer messages", actions.newer), button("plain", "Go to the newest", actions.newest));
+    items.push({ key: "newer", sign: "", make });
   }
   return items;
 }

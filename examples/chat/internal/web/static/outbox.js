@@ -13,7 +13,19 @@ export class Outbox {
 
   /** Puts a message in and returns it as it is shown meanwhile. */
   send(text, file = "") {
-    const m = { id: newID(), room: this.room, user: this.user, client: this.client, text, file, at: Date.now(), seq: 0, state: "sending" };
+    return this.#add({ id: newID(), text, file, at: Date.now() });
+  }
+
+  /**
+   * Puts in a message that an earlier page, or another window, may or may not have sent.
+   * @param {{id: string, text: string, file: string, at: number}} unsent
+   */
+  restore({ id, text, file, at }) {
+    return this.#add({ id, text, file, at });
+  }
+
+  #add(content) {
+    const m = { ...content, room: this.room, user: this.user, seq: 0, state: "sending" };
     this.#queue.push(m);
     this.changed(m);
     this.#work();
@@ -47,20 +59,27 @@ export class Outbox {
     if (this.#busy || this.#queue.length === 0 || this.#queue[0].state === "failed") return;
     this.#busy = true;
     const m = this.#queue[0];
-    m.n = this.#taken + 1;
+    const n = this.#taken + 1;
     try {
-      const { id, room, text, file, client, n } = m;
+      const { id, room, text, file } = m, { client } = this;
       const taken = await persist("POST", "/api/v4/posts", { id, room, text, file, client, n }, () => {
         m.state = "retrying";
         this.changed(m);
       });
       this.#taken = n;
-      Object.assign(m, { seq: taken.seq, at: taken.at, state: "" });
+      Object.assign(m, { client, n, seq: taken.seq, at: taken.at, state: "" });
       this.#queue.shift();
     } catch (e) {
-      m.state = "failed";
-      m.error = e.message;
-      m.status = e.status;
+      // IDs are random, so a conflict means that another page has stored this message with its own
+      // number. This page's number goes to the next message.
+      if (e.status === 409) {
+        m.state = "";
+        this.#queue.shift();
+      } else {
+        m.state = "failed";
+        m.error = e.message;
+        m.status = e.status;
+      }
     }
     this.#busy = false;
     this.changed(m);

@@ -34,7 +34,8 @@ export function face(name) {
 
 const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit" });
 const full = new Intl.DateTimeFormat(undefined, { dateStyle: "full", timeStyle: "medium" });
-const day = new Intl.DateTimeFormat(undefined, { weekday: "long", day: "numeric", month: "long" });
+const day = new Intl.DateTimeFormat(undefined, { weekday: "long", day: "numeric", month: "long", year: "numeric" });
+const dated = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 
 export const dayOf = (at) => new Date(at).toDateString();
 export const dayText = (at) => (dayOf(at) === dayOf(Date.now()) ? "Today" : day.format(at));
@@ -104,7 +105,8 @@ export function message(m, first, actions) {
   if (m.file) body.append(attachment(m.file));
   const e = tint(el("li", { class: `msg${first ? " first" : ""}${m.state ? " sending" : ""}${m.state === "failed" ? " failed" : ""}` }), m.user);
   if (first) {
-    const at = el("time", { datetime: new Date(m.at).toISOString(), title: full.format(m.at) }, clock.format(m.at));
+    const format = "where" in m ? dated : clock; // The results of a search have no day dividers.
+    const at = el("time", { datetime: new Date(m.at).toISOString(), title: full.format(m.at) }, format.format(m.at));
     e.append(face(m.user), el("div", { class: "by" }, el("b", {}, m.user), at, m.where ? el("button", { type: "button", class: "plain", onclick: () => actions.show(m) }, `in ${m.where}`) : null));
   }
   e.append(body);
@@ -120,7 +122,12 @@ export function message(m, first, actions) {
 /** Makes the children of parent those of list, [{key, sign, make}]: what has the same key and sign is left alone. */
 export function reconcile(parent, list) {
   const old = new Map();
-  for (const e of parent.children) old.set(e.dataset.key, e);
+  // What goes is removed first, or everything after it would be moved, and lose its selection and focus.
+  const wanted = new Set(list.map(({ key }) => key));
+  for (const e of [...parent.children]) {
+    if (wanted.has(e.dataset.key)) old.set(e.dataset.key, e);
+    else e.remove();
+  }
   let at = parent.firstElementChild;
   for (const { key, sign, make } of list) {
     let e = old.get(key);
@@ -138,5 +145,4 @@ export function reconcile(parent, list) {
     if (e === at) at = at.nextElementSibling;
     else parent.insertBefore(e, at);
   }
-  for (const e of old.values()) e.remove();
 }

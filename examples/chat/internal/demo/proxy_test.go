@@ -165,6 +165,26 @@ func TestProxyWaitsForANode(t *testing.T) {
 	})
 }
 
+// Without a node, a browser that navigates gets a page that retries, and other clients get the cause.
+func TestProxyExplainsAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gone := newHost(0)
+		require.NoError(t, gone.Close())
+		proxy := demo.NewProxyOn([]string{gone.name}, func(ctx context.Context, _, _ string) (net.Conn, error) { return gone.dial(ctx) })
+		for accept, text := range map[string]string{
+			"text/html,*/*;q=0.8": "location.reload()",
+			"*/*":                 "no node took the request",
+		} {
+			req := httptest.NewRequestWithContext(t.Context(), "GET", "/", nil)
+			req.Header.Set("Accept", accept)
+			res := httptest.NewRecorder()
+			proxy.ServeHTTP(res, req)
+			require.Equal(t, http.StatusBadGateway, res.Code)
+			require.Contains(t, res.Body.String(), text)
+		}
+	})
+}
+
 func leaves(t *testing.T, cut bool) {
 	hosts := map[string]*host{}
 	var addrs []string

@@ -34,7 +34,7 @@ func TestScenariosInABrowser(t *testing.T) {
 	env := browserEnv(t)
 	c := launch(t)
 	env = append(env, "CHAT="+c.URL(), "CONSOLE="+c.ConsoleURL())
-	for _, name := range []string{"windows", "reload", "paste", "runNow", "missed", "outage", "upload", "navigation"} {
+	for _, name := range []string{"windows", "reload", "paste", "runNow", "missed", "outage", "upload", "navigation", "kept"} {
 		t.Run(name, func(t *testing.T) { play(t, c, env, name) })
 	}
 }

@@ -247,6 +247,22 @@ const scenarios = {
     await shot(page, "navigation");
     await keys("r 1", "r 2", "r 3", "settle");
   },
+
+  async kept() {
+    const page = await person("kim");
+    page.on("dialog", (dialog) => dialog.accept());
+    await keys("k 1", "k 2", "k 3");
+    await page.getByText("what you write is kept").waitFor();
+    await say(page, "written in an outage");
+    await page.fill("#text", "half a sentence");
+
+    await page.reload();
+    assert.equal(await page.textContent("h1"), "No node responds");
+    await shot(page, "no-node");
+    await keys("r 1", "r 2", "r 3", "settle");
+    await page.locator("#log .msg:not(.sending)", { hasText: "written in an outage" }).waitFor();
+    assert.equal(await page.inputValue("#text"), "half a sentence");
+  },
 };
 
 try {

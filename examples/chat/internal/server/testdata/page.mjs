@@ -367,8 +367,8 @@ const scenarios = {
     for (const top of [2000, 0]) {
       await scrollTo(page, top);
       const before = await place(page);
-      for (let i = 1; i <= 8; i++) await post(`news\nof\n${top}.${i}`);
-      await message(page, `${top}.8`).waitFor();
+      for (let i = 1; i <= 8; i++) await post(`news\nof\nround ${top}, ${i}`);
+      await message(page, `round ${top}, 8`).waitFor();
       await assertPlace(page, before);
     }
 

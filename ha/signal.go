@@ -47,14 +47,25 @@ func (a *App) deferSignal(ctx context.Context, fn func(context.Context) error) e
 	stop()
 	watching.Wait()
 
-	// If ctx has ended, the program has seen the signal itself, and would take it for a second one.
-	if received == nil || ctx.Err() != nil {
+	if received == nil {
+		return err
+	}
+	a.flushLogs()
+
+	// Whoever has seen the signal already, the program or Serve, would take it for a second one.
+	if ctx.Err() != nil || a.wasAskedToStop() {
 		return err
 	}
 
-	a.flushLogs()
 	if self, err := os.FindProcess(os.Getpid()); err == nil {
 		_ = self.Signal(received) // Windows cannot do that, so there the error ends the program.
 	}
 	return fmt.Errorf("ha: Migrate: interrupted by the signal %q: %w", received, context.Canceled)
+}
+
+// wasAskedToStop reports whether the context of Serve or Run has ended.
+func (a *App) wasAskedToStop() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.runCtx != nil && a.runCtx.Err() != nil
 }

@@ -3,6 +3,7 @@
 package ha_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -28,6 +29,7 @@ type migration struct {
 	File           string
 	HandlesSignals bool // the program derives its context from the signals
 	Hangs          bool // its function ignores the context
+	Serves         bool // Serve is in progress
 }
 
 func migrateUntilASignal(m migration) error {
@@ -42,6 +44,10 @@ func migrateUntilASignal(m migration) error {
 	if err != nil {
 		return err
 	}
+	if m.Serves {
+		return migrateWhileServing(app)
+	}
+
 	_ = app.Migrate(ctx, func(ctx context.Context) error {
 		fmt.Println("migrating")
 		<-ctx.Done()
@@ -58,9 +64,29 @@ func migrateUntilASignal(m migration) error {
 	return app.Close()
 }
 
+// migrateWhileServing migrates in a part, whose function returns only after the shutdown has begun.
+func migrateWhileServing(app *ha.App) error {
+	defer app.Close()
+	err := app.Add(func(serving context.Context) error {
+		_ = app.Migrate(context.Background(), func(ctx context.Context) error {
+			fmt.Println("migrating")
+			<-ctx.Done()
+			<-serving.Done()
+			return ctx.Err()
+		})
+		return nil
+	})
+	return cmp.Or(err, app.Serve(context.Background()))
+}
+
 func TestSignalDuringMigrate(t *testing.T) {
 	t.Parallel()
-	for name, m := range map[string]migration{"plain": {}, "own handler": {HandlesSignals: true}, "second signal": {Hangs: true}} {
+	for name, m := range map[string]migration{
+		"plain":         {},
+		"own handler":   {HandlesSignals: true},
+		"second signal": {Hangs: true},
+		"during Serve":  {Serves: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			m.File = sqliteFile(t)
 			child := lab.StartChild(t, "migrate", m, nil)
@@ -71,7 +97,7 @@ func TestSignalDuringMigrate(t *testing.T) {
 				child.Signal(syscall.SIGTERM)
 			}
 
-			if err := child.Wait(t); m.HandlesSignals {
+			if err := child.Wait(t); m.HandlesSignals || m.Serves {
 				require.NoError(t, err)
 			} else {
 				require.ErrorContains(t, err, "signal: terminated")

@@ -15,8 +15,8 @@ import (
 // or the one that was passed to [Open]. Otherwise it returns nil.
 //
 // For a router of Connect, Reconfigure and Recycle also change the library's background pool, and
-// Reconfigure keeps the App's limits and key for tokens unless its Config sets others. [App.Close]
-// closes that router.
+// Reconfigure keeps the limits of the pool, the logger and the key for tokens unless its Config sets
+// others. It keeps no other setting of Options.Router. [App.Close] closes that router.
 func (a *App) Router() *dbrouter.Router { return a.router }
 
 // wantsRouters reports whether Connect opens routers instead of plain pools.
@@ -28,7 +28,7 @@ func (o Options) wantsRouters() bool {
 func (a *App) openOnRouters(ctx context.Context, name string, o Options) error {
 	cfg := dbrouter.Config{
 		DriverName:               a.source.driverName,
-		DataSource:               cmp.Or(a.source.given, a.source.complete), // A router refuses an empty one.
+		DataSource:               cmp.Or(a.source.given, "postgres://"), // The PG* variables complete it.
 		DataSourceReplicas:       o.Replicas,
 		DataSourceSearchReplicas: o.SearchReplicas,
 		OpenWithoutMaster:        o.WaitForDatabase > 0,
@@ -37,7 +37,8 @@ func (a *App) openOnRouters(ctx context.Context, name string, o Options) error {
 		o.Router(&cfg)
 	}
 	cfg.Logger = a.logger(cfg.Logger)
-	cfg, backgroundCfg := a.routerConfigs(cfg)
+	configs := routerDefaults{cfg, a.source.dialect}.configs
+	cfg, backgroundCfg := configs(cfg)
 
 	router, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
@@ -53,7 +54,7 @@ func (a *App) openOnRouters(ctx context.Context, name string, o Options) error {
 		a.closePools = func() error { return errors.Join(router.Close(), background.Close()) }
 		o.BackgroundDB = background.Master().DB()
 	}
-	router.Internal().Pair(background, a.routerConfigs)
+	router.Internal().Pair(background, configs)
 
 	if err := a.open(ctx, router, name, o); err != nil {
 		return err
@@ -72,18 +73,23 @@ func (a *App) openOnRouters(ctx context.Context, name string, o Options) error {
 	return nil
 }
 
-// routerConfigs completes the settings of the program's router with the limits of Connect, and derives
-// those of the background router.
-func (a *App) routerConfigs(cfg dbrouter.Config) (program, background dbrouter.Config) {
+// routerDefaults supplies the limits that a router's Config leaves out, also in Reconfigure.
+type routerDefaults struct {
+	first   dbrouter.Config // as Options.Router has left it
+	dialect dialect.Dialect
+}
+
+// configs completes the settings of the program's router, and derives those of the background router.
+func (d routerDefaults) configs(cfg dbrouter.Config) (program, background dbrouter.Config) {
 	limit := appConns
-	if a.source.dialect == dialect.SQLite {
+	if d.dialect == dialect.SQLite {
 		limit = sqliteConns
 	}
-	cfg.MaxOpenConns = cmp.Or(cfg.MaxOpenConns, limit)
-	cfg.MaxIdleConns = cmp.Or(cfg.MaxIdleConns, cfg.MaxOpenConns)
-	cfg.ConnMaxLifetime = cmp.Or(cfg.ConnMaxLifetime, connLifetime)
-	cfg.ConnMaxIdleTime = cmp.Or(cfg.ConnMaxIdleTime, connIdleTime)
-	cfg.Logger = cmp.Or(cfg.Logger, a.log)
+	cfg.MaxOpenConns = cmp.Or(cfg.MaxOpenConns, d.first.MaxOpenConns, limit)
+	cfg.MaxIdleConns = cmp.Or(cfg.MaxIdleConns, d.first.MaxIdleConns, cfg.MaxOpenConns)
+	cfg.ConnMaxLifetime = cmp.Or(cfg.ConnMaxLifetime, d.first.ConnMaxLifetime, connLifetime)
+	cfg.ConnMaxIdleTime = cmp.Or(cfg.ConnMaxIdleTime, d.first.ConnMaxIdleTime, connIdleTime)
+	cfg.Logger = cmp.Or(cfg.Logger, d.first.Logger)
 
 	// The background router finds and reaches the master in the same way. The settings for the
 	// program's statements do not concern it.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"testing"
 	"time"
 
@@ -125,6 +126,37 @@ func TestReconfigureAndRecycleReachBothRouters(t *testing.T) {
 	require.Equal(t, 10, connbudget.Limit(app.DB()))
 	require.Equal(t, 12, connbudget.Limit(connbudget.BackgroundOf(app.DB())))
 	require.NotPanics(t, func() { app.Router().Middleware(own) }, "it keeps the key for tokens")
+}
+
+func TestReconfigureKeepsTheLimitOfOptionsRouter(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	app := connect(t, driver, dsn, &ha.Options{Router: func(cfg *dbrouter.Config) { cfg.MaxOpenConns = 40 }})
+
+	for _, c := range []struct{ set, want int }{{0, 40}, {20, 20}} {
+		cfg := dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: c.set}
+		require.NoError(t, app.Router().Reconfigure(timing.Context(t), cfg))
+		require.Equal(t, c.want, connbudget.Limit(app.DB()))
+		require.Equal(t, 12, connbudget.Limit(connbudget.BackgroundOf(app.DB())))
+	}
+}
+
+func TestRoutersTakeTheDataSourceFromTheEnvironment(t *testing.T) {
+	server := must(url.Parse(lab.Postgres(t, 0).URL(0)))
+	password, _ := server.User.Password()
+	t.Setenv("PGHOST", server.Hostname())
+	t.Setenv("PGPORT", server.Port())
+	t.Setenv("PGUSER", server.User.Username())
+	t.Setenv("PGPASSWORD", password)
+	t.Setenv("PGDATABASE", server.Path[1:])
+	t.Setenv("PGSSLMODE", "disable")
+	t.Setenv("PGCONNECT_TIMEOUT", "60") // Connect then adds nothing to the data source.
+
+	for _, driver := range []string{"postgres", "pgx"} {
+		program, background := ports(t, connect(t, driver, "", &ha.Options{Router: defaultRouter}))
+		require.Equal(t, server.Port(), program)
+		require.Equal(t, server.Port(), background)
+	}
 }
 
 func TestBothRoutersFollowAFailover(t *testing.T) {

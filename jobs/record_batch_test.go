@@ -84,3 +84,31 @@ func TestOutputsNeedNoTransactionOnMySQL(t *testing.T) {
 		require.EqualValues(t, 4, b.number(`SELECT count(*) FROM nines_jobs WHERE outcome='running'`))
 	})
 }
+
+func TestOutputsAreRecordedWithSafeUpdates(t *testing.T) {
+	onEngines(t, []string{"mariadb", "mysql8"}, func(t *testing.T, b *testbed) {
+		ctx := t.Context()
+		r := b.runner(nil)
+		for range 3 {
+			b.put(r, "", nil)
+		}
+		require.NoError(t, r.Store().Nodes().Register(ctx, store.Node{ID: "me"}))
+		claimed, _, err := r.Store().Claims().Claim(ctx,
+			store.Claim{Owner: "me", Queue: "default", Kinds: []store.Kind{{Name: "note"}}, Limit: 3})
+		require.NoError(t, err)
+
+		var results []store.Result
+		for _, j := range claimed {
+			attempt := store.Attempt{ID: j.ID, Number: j.Attempt, Owner: "me", StartedUS: j.Now}
+			results = append(results, store.Result{Attempt: attempt, Outcome: store.OutSucceeded, Output: "1"})
+		}
+
+		b.dsn += "?sql_safe_updates=1"
+		safe := b.runner(nil)
+		require.NoError(t, safe.Migrate(ctx))
+		tried, recorded, err := safe.Store().Attempts().FinishFree(ctx, results, time.Minute)
+		require.NoError(t, err, "a refused statement leaves the jobs to a transaction")
+		require.Equal(t, 3, tried)
+		require.EqualValues(t, len(recorded), b.number(`SELECT count(*) FROM nines_jobs WHERE outcome='succeeded'`))
+	})
+}

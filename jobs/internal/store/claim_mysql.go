@@ -9,7 +9,7 @@ import (
 // whereas a transaction skips to others.
 const fewJobs = 16
 
-// unsafeUpdate is the error with which sql_safe_updates can refuse the join of claimAll.
+// unsafeUpdate is the error with which sql_safe_updates can refuse an UPDATE with a join.
 const unsafeUpdate = 1175
 
 // claimOnMySQL is Claim for a queue without limits. A transaction takes five statements of its own, so

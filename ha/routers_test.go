@@ -2,6 +2,7 @@ package ha_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -204,6 +205,10 @@ func TestConnectNamesTheSettingForAnOldPgBouncer(t *testing.T) {
 	bouncer := lab.PgBouncer(t, lab.Postgres(t, 0))
 	_, err := ha.Connect(timing.Context(t), "pgx", bouncer.DSN(0), "test", &ha.Options{Logger: logTo(t.Output())})
 	require.ErrorContains(t, err, "add default_query_exec_mode=exec to the data source")
+
+	_, err = ha.Connect(timing.Context(t), "pgx", bouncer.DSN(0), "test", &ha.Options{WaitForDatabase: time.Hour})
+	require.ErrorContains(t, err, "add default_query_exec_mode=exec to the data source")
+	require.NotErrorIs(t, err, context.DeadlineExceeded, "waiting cannot cure that")
 
 	connect(t, "pgx", bouncer.DSN(0)+" default_query_exec_mode=exec", nil)
 }

@@ -52,7 +52,8 @@ func (a *App) awaitMaster(ctx context.Context, pool *sql.DB, timeout time.Durati
 // isPermanent reports whether waiting cannot cure err. It tries each dialect, because that is unknown
 // until the server has responded.
 func isPermanent(err error) bool {
-	return dialect.Postgres.Permanent(err) || dialect.MySQL.Permanent(err) || dialect.SQLite.Permanent(err)
+	return dialect.Postgres.Permanent(err) || dialect.MySQL.Permanent(err) || dialect.SQLite.Permanent(err) ||
+		dialect.HasState(err, duplicateStatement) // see withPoolerRemedy
 }
 
 // awaitSameDatabase repeats requireSameDatabase until the deadline, for as long as only one pool may

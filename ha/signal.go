@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // Package signal starts its goroutines at its first use. If that were a Migrate inside a
@@ -53,7 +54,7 @@ func (a *App) deferSignal(ctx context.Context, fn func(context.Context) error) e
 	a.flushLogs()
 
 	// Whoever has seen the signal already, the program or Serve, would take it for a second one.
-	if ctx.Err() != nil || a.wasAskedToStop() {
+	if a.sawSignal(ctx) {
 		return err
 	}
 
@@ -63,9 +64,21 @@ func (a *App) deferSignal(ctx context.Context, fn func(context.Context) error) e
 	return fmt.Errorf("ha: Migrate: interrupted by the signal %q: %w", received, context.Canceled)
 }
 
-// wasAskedToStop reports whether the context of Serve or Run has ended.
-func (a *App) wasAskedToStop() bool {
+// sawSignal reports whether the signal has ended ctx or the context of Serve or Run. Another goroutine
+// ends such a context, which takes a moment on a busy machine.
+func (a *App) sawSignal(ctx context.Context) bool {
 	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.runCtx != nil && a.runCtx.Err() != nil
+	stopping := a.stopping
+	a.mu.Unlock()
+	if ctx.Done() == nil && stopping == nil {
+		return false
+	}
+
+	select {
+	case <-ctx.Done():
+	case <-stopping:
+	case <-time.After(time.Second):
+		return false
+	}
+	return true
 }

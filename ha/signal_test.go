@@ -29,6 +29,8 @@ type migration struct {
 	File           string
 	HandlesSignals bool // the program derives its context from the signals
 	Hangs          bool // its function ignores the context
+	Late           bool // the signal takes a moment to end its context
+	Cancelable     bool // its context can end, but not by a signal
 	Serves         bool // Serve is in progress
 }
 
@@ -38,6 +40,13 @@ func migrateUntilASignal(m migration) error {
 		var stop func()
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM)
 		context.AfterFunc(ctx, stop)
+	}
+
+	signaled := ctx
+	if m.Late || m.Cancelable {
+		var cancel func()
+		ctx, cancel = context.WithCancel(context.Background())
+		context.AfterFunc(signaled, func() { time.AfterFunc(50*time.Millisecond, cancel) })
 	}
 
 	app, err := ha.Connect(ctx, "sqlite", m.File, "test", &ha.Options{MigrateTTL: 5 * time.Minute})
@@ -84,6 +93,8 @@ func TestSignalDuringMigrate(t *testing.T) {
 	for name, m := range map[string]migration{
 		"plain":         {},
 		"own handler":   {HandlesSignals: true},
+		"late handler":  {HandlesSignals: true, Late: true},
+		"other context": {Cancelable: true},
 		"second signal": {Hangs: true},
 		"during Serve":  {Serves: true},
 	} {

@@ -2,10 +2,12 @@ package ha_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"testing"
 	"time"
 
@@ -127,6 +129,37 @@ func TestReconfigureAndRecycleReachBothRouters(t *testing.T) {
 	require.NotPanics(t, func() { app.Router().Middleware(own) }, "it keeps the key for tokens")
 }
 
+func TestReconfigureKeepsTheLimitOfOptionsRouter(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	app := connect(t, driver, dsn, &ha.Options{Router: func(cfg *dbrouter.Config) { cfg.MaxOpenConns = 40 }})
+
+	for _, c := range []struct{ set, want int }{{0, 40}, {20, 20}} {
+		cfg := dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: c.set}
+		require.NoError(t, app.Router().Reconfigure(timing.Context(t), cfg))
+		require.Equal(t, c.want, connbudget.Limit(app.DB()))
+		require.Equal(t, 12, connbudget.Limit(connbudget.BackgroundOf(app.DB())))
+	}
+}
+
+func TestRoutersTakeTheDataSourceFromTheEnvironment(t *testing.T) {
+	server := must(url.Parse(lab.Postgres(t, 0).URL(0)))
+	password, _ := server.User.Password()
+	t.Setenv("PGHOST", server.Hostname())
+	t.Setenv("PGPORT", server.Port())
+	t.Setenv("PGUSER", server.User.Username())
+	t.Setenv("PGPASSWORD", password)
+	t.Setenv("PGDATABASE", server.Path[1:])
+	t.Setenv("PGSSLMODE", "disable")
+	t.Setenv("PGCONNECT_TIMEOUT", "60") // Connect then adds nothing to the data source.
+
+	for _, driver := range []string{"postgres", "pgx"} {
+		program, background := ports(t, connect(t, driver, "", &ha.Options{Router: defaultRouter}))
+		require.Equal(t, server.Port(), program)
+		require.Equal(t, server.Port(), background)
+	}
+}
+
 func TestBothRoutersFollowAFailover(t *testing.T) {
 	t.Parallel()
 	servers := lab.Postgres(t, 1)
@@ -172,6 +205,10 @@ func TestConnectNamesTheSettingForAnOldPgBouncer(t *testing.T) {
 	bouncer := lab.PgBouncer(t, lab.Postgres(t, 0))
 	_, err := ha.Connect(timing.Context(t), "pgx", bouncer.DSN(0), "test", &ha.Options{Logger: logTo(t.Output())})
 	require.ErrorContains(t, err, "add default_query_exec_mode=exec to the data source")
+
+	_, err = ha.Connect(timing.Context(t), "pgx", bouncer.DSN(0), "test", &ha.Options{WaitForDatabase: time.Hour})
+	require.ErrorContains(t, err, "add default_query_exec_mode=exec to the data source")
+	require.NotErrorIs(t, err, context.DeadlineExceeded, "waiting cannot cure that")
 
 	connect(t, "pgx", bouncer.DSN(0)+" default_query_exec_mode=exec", nil)
 }

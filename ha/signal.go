@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // Package signal starts its goroutines at its first use. If that were a Migrate inside a
@@ -47,14 +48,37 @@ func (a *App) deferSignal(ctx context.Context, fn func(context.Context) error) e
 	stop()
 	watching.Wait()
 
-	// If ctx has ended, the program has seen the signal itself, and would take it for a second one.
-	if received == nil || ctx.Err() != nil {
+	if received == nil {
+		return err
+	}
+	a.flushLogs()
+
+	// Whoever has seen the signal already, the program or Serve, would take it for a second one.
+	if a.sawSignal(ctx) {
 		return err
 	}
 
-	a.flushLogs()
 	if self, err := os.FindProcess(os.Getpid()); err == nil {
 		_ = self.Signal(received) // Windows cannot do that, so there the error ends the program.
 	}
 	return fmt.Errorf("ha: Migrate: interrupted by the signal %q: %w", received, context.Canceled)
+}
+
+// sawSignal reports whether the signal has ended ctx or the context of Serve or Run. Another goroutine
+// ends such a context, which takes a moment on a busy machine.
+func (a *App) sawSignal(ctx context.Context) bool {
+	a.mu.Lock()
+	stopping := a.stopping
+	a.mu.Unlock()
+	if ctx.Done() == nil && stopping == nil {
+		return false
+	}
+
+	select {
+	case <-ctx.Done():
+	case <-stopping:
+	case <-time.After(time.Second):
+		return false
+	}
+	return true
 }

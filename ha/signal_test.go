@@ -3,6 +3,7 @@
 package ha_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -28,6 +29,9 @@ type migration struct {
 	File           string
 	HandlesSignals bool // the program derives its context from the signals
 	Hangs          bool // its function ignores the context
+	Late           bool // the signal takes a moment to end its context
+	Cancelable     bool // its context can end, but not by a signal
+	Serves         bool // Serve is in progress
 }
 
 func migrateUntilASignal(m migration) error {
@@ -38,10 +42,21 @@ func migrateUntilASignal(m migration) error {
 		context.AfterFunc(ctx, stop)
 	}
 
+	signaled := ctx
+	if m.Late || m.Cancelable {
+		var cancel func()
+		ctx, cancel = context.WithCancel(context.Background())
+		context.AfterFunc(signaled, func() { time.AfterFunc(50*time.Millisecond, cancel) })
+	}
+
 	app, err := ha.Connect(ctx, "sqlite", m.File, "test", &ha.Options{MigrateTTL: 5 * time.Minute})
 	if err != nil {
 		return err
 	}
+	if m.Serves {
+		return migrateWhileServing(app)
+	}
+
 	_ = app.Migrate(ctx, func(ctx context.Context) error {
 		fmt.Println("migrating")
 		<-ctx.Done()
@@ -58,9 +73,31 @@ func migrateUntilASignal(m migration) error {
 	return app.Close()
 }
 
+// migrateWhileServing migrates in a part, whose function returns only after the shutdown has begun.
+func migrateWhileServing(app *ha.App) error {
+	defer app.Close()
+	err := app.Add(func(serving context.Context) error {
+		_ = app.Migrate(context.Background(), func(ctx context.Context) error {
+			fmt.Println("migrating")
+			<-ctx.Done()
+			<-serving.Done()
+			return ctx.Err()
+		})
+		return nil
+	})
+	return cmp.Or(err, app.Serve(context.Background()))
+}
+
 func TestSignalDuringMigrate(t *testing.T) {
 	t.Parallel()
-	for name, m := range map[string]migration{"plain": {}, "own handler": {HandlesSignals: true}, "second signal": {Hangs: true}} {
+	for name, m := range map[string]migration{
+		"plain":         {},
+		"own handler":   {HandlesSignals: true},
+		"late handler":  {HandlesSignals: true, Late: true},
+		"other context": {Cancelable: true},
+		"second signal": {Hangs: true},
+		"during Serve":  {Serves: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			m.File = sqliteFile(t)
 			child := lab.StartChild(t, "migrate", m, nil)
@@ -71,7 +108,7 @@ func TestSignalDuringMigrate(t *testing.T) {
 				child.Signal(syscall.SIGTERM)
 			}
 
-			if err := child.Wait(t); m.HandlesSignals {
+			if err := child.Wait(t); m.HandlesSignals || m.Serves {
 				require.NoError(t, err)
 			} else {
 				require.ErrorContains(t, err, "signal: terminated")

@@ -34,6 +34,6 @@
 // unusualKeys. The frozen data lacks that case, so limit it by the writer's number, as migrationCases
 // does. To cover another format, add its steps to the fixture and its name to stored_test.go and
 // frozenFormats, and run scripts/freeze. If no release has the format yet, add its name to
-// frozenFormats and firstWriters instead. TestNextReleaseAsWriter then runs its steps with the working
-// tree as the writer, and the freeze after the release saves it.
+// frozenFormats and firstWriters instead. TestNextReleaseAsWriter then runs its steps with the
+// working tree as the writer, and the freeze after the release saves it.
 package upgrade

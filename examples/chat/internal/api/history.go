@@ -1,10 +1,12 @@
 package api
 
 import (
+	"context"
 	"net/http"
 	"strconv"
 	"unicode/utf8"
 
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
 
@@ -42,16 +44,42 @@ func (s *API) listMessages(w http.ResponseWriter, r *http.Request, user store.Us
 
 	var list []store.Message
 	var err error
-	if before == 0 && after == 0 {
+	switch {
+	case after > 0:
+		list, err = s.store.Messages(r.Context(), r.PathValue("room"), 0, after, int(limit))
+	case before > 0:
+		list, err = s.older(r.Context(), r.PathValue("room"), before, int(limit))
+	default:
 		list, err = s.store.Newest(r.Context(), r.PathValue("room"), int(limit))
-	} else {
-		list, err = s.store.Messages(r.Context(), r.PathValue("room"), before, after, int(limit))
 	}
 	if err != nil {
 		s.Broken(w, r, err)
 		return
 	}
 	Reply(w, http.StatusOK, list)
+}
+
+// older returns the messages that directly precede the number before. A replica that lacks that
+// message may lack those too, so the master is read instead. While the master is down, older
+// returns what the replica has.
+func (s *API) older(ctx context.Context, room string, before int64, limit int) ([]store.Message, error) {
+	before = min(before, maxSeq-1)
+	list, err := s.store.Messages(ctx, room, before+1, 0, limit+1)
+	if err != nil {
+		return nil, err
+	}
+	if last := len(list) - 1; last >= 0 && list[last].Seq == before {
+		return list[:last], nil
+	}
+
+	hasMaster := func() bool { return s.DB.Stats().Sources[0].Healthy }
+	if hasMaster() {
+		current, err := s.store.Messages(dbrouter.UseMaster(ctx), room, before, 0, limit)
+		if err == nil || hasMaster() {
+			return current, err
+		}
+	}
+	return list[max(0, len(list)-limit):], nil
 }
 
 // search searches one room, or all that the user may enter.

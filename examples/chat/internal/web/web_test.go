@@ -27,7 +27,7 @@ func TestPage(t *testing.T) {
 	require.NoError(t, os.CopyFS(dir, os.DirFS("static")))
 	require.NoError(t, os.CopyFS(dir, os.DirFS("testdata")))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "package.json"), []byte(`{"type":"module"}`), 0o600))
-	for _, script := range []string{"page.test.mjs", "timeline.test.mjs", "kept.test.mjs"} {
+	for _, script := range []string{"page.test.mjs", "timeline.test.mjs", "kept.test.mjs", "search.test.mjs"} {
 		cmd := exec.CommandContext(t.Context(), node, script)
 		cmd.Dir = dir
 		out, err := cmd.CombinedOutput()

@@ -351,7 +351,8 @@ $("find").addEventListener("submit", (e) => {
   e.preventDefault();
   const q = $("query").value.trim();
   if (!q) return closeFound();
-  found = new Search(q, draw);
+  const search = new Search(q, draw, () => found === search);
+  found = search;
   draw();
   log.focus();
 });

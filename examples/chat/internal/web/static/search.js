@@ -13,13 +13,15 @@ export class Search {
   #status = "Searching…";
 
   /**
-   * Starts a search, and repeats it until a server has responded.
+   * Starts a search, and repeats it until a server has responded or the user has left it.
    * @param {string} q
    * @param {() => void} changed
+   * @param {() => boolean} isOpen
    */
-  constructor(q, changed) {
+  constructor(q, changed, isOpen) {
     this.q = q;
-    const stalled = () => {
+    const stalled = (/** @type {unknown} */ error = null) => {
+      if (!isOpen()) throw error; // A search that is too slow would load the database forever.
       this.#status = "No server responds just now. Trying again…";
       changed();
     };

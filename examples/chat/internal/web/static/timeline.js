@@ -156,7 +156,6 @@ export class Timeline {
    * @param {Message} m
    */
   async jump(m) {
-    this.#report("Opening the message…");
     const list = await this.#page(async () => {
       await this.#loaded;
       const pages = [this.#read({ before: m.seq }), this.#read({ after: m.seq })];
@@ -199,6 +198,7 @@ export class Timeline {
   async #page(read) {
     const request = (this.#paging = {});
     this.#holdMessages();
+    this.#report("Loading the messages…");
     const list = await read().catch((error) => this.#fail(error));
     if (request !== this.#paging) return null;
 

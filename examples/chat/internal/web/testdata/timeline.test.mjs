@@ -89,6 +89,16 @@ for (const filled of [true, false]) {
   assert.deepEqual(page.shown(), range(801, 1000));
 }
 
+// Paging says that it waits, because a proxy may hold the request in an outage.
+for (const direction of ["older", "newer"]) {
+  const { all, timeline } = await open(1000);
+  await timeline.jump({ ...all[400] });
+  const paging = timeline[direction]();
+  assert.match(timeline.status, /^Loading/);
+  await paging;
+  assert.equal(timeline.status, "");
+}
+
 // After a restore, a message with a number below those on the page is shown.
 {
   const page = await open(1000);

@@ -9,10 +9,11 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/part/inspect"
+	"github.com/nines-go/nines/internal/part/readiness"
 )
 
 const (
-	// staysTopic is wire format. A request fails if the node is draining or has been asked to.
+	// staysTopic is wire format. A request fails if the node is not ready, or is asked to drain.
 	staysTopic = "nines.ha.stays"
 	// staysTimeout ends a drain to which no peer responds.
 	staysTimeout = 10 * time.Second
@@ -27,14 +28,25 @@ type drainer struct {
 
 func newDrainer(app *App) *drainer {
 	d := &drainer{app: app}
-	app.node.Handle(staysTopic, func(context.Context, string, []byte) ([]byte, error) {
+	app.node.Handle(staysTopic, func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
 		// A drain marks the node before it leaves the count, so the count is read first.
 		if d.inFlight.Load() > 0 || app.node.Self().Draining {
 			return nil, errors.New("this node is draining")
 		}
+		if !d.isReady(ctx) {
+			return nil, errors.New("this node is not ready")
+		}
 		return nil, nil
 	})
 	return d
+}
+
+// isReady waits for the checks, because their last results are old if nothing probes this node.
+func (d *drainer) isReady(ctx context.Context) (ready bool) {
+	if h := d.app.probes.handler.Load(); h != nil {
+		_, ready = (*h).(readiness.Handler).Monitor.Examine(ctx)
+	}
+	return ready
 }
 
 // Role is a name that no card of the program has.
@@ -53,8 +65,8 @@ func (d *drainer) drain(ctx context.Context, _ string) error {
 	if d.app.noLinks() || d.peerStays(ctx) { // without links, peers are unknown
 		return d.app.node.Drain(ctx)
 	}
-	return errors.New("no other node is in service (workers, and nodes that are being drained, do not count): " +
-		"start one first, or stop this one with SIGTERM")
+	return errors.New("no other node is in service (workers, and nodes that are not ready or are being drained, " +
+		"do not count): start one first, or stop this one with SIGTERM")
 }
 
 // peerStays reports whether a peer that can take this node's place confirms that it stays in

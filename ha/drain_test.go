@@ -2,8 +2,10 @@ package ha_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -54,4 +56,35 @@ func TestDrainsAtOnceLeaveANodeInService(t *testing.T) {
 func TestDrainsAtOnceSucceedIfANodeRemains(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, 2, drainAtOnce(t, 3, 2))
+}
+
+func TestDrainNeedsAPeerThatIsReady(t *testing.T) {
+	t.Parallel()
+	var inMaintenance atomic.Value // the ID of a node
+	c := hatest.Start(t, 2, func(_ context.Context, app *ha.App) (http.Handler, error) {
+		check := func(context.Context) error {
+			if inMaintenance.Load() == app.Node().ID() {
+				return errors.New("in maintenance")
+			}
+			return nil
+		}
+		cards := []console.Card{{Name: "switch", Check: check, Readiness: console.Required}}
+		return app.Console(console.Config{Authorize: console.RequireToken("secret"), AllowActions: true, Cards: cards}), nil
+	}, nil)
+	first := c.Nodes[0].App().Node()
+	drainFirst := func() (refusal string) {
+		client := console.Client{URL: c.Nodes[0].URL, Token: "secret"}
+		results, err := client.Act(timing.Context(t), console.ActionRequest{Card: "ha.App", Action: "drain"})
+		require.NoError(t, err)
+		return results[first.ID()]
+	}
+
+	inMaintenance.Store(c.Nodes[1].App().Node().ID())
+	require.Contains(t, drainFirst(), "no other node is in service")
+	require.False(t, first.Self().Draining)
+
+	// The node that is drained need not be ready itself.
+	inMaintenance.Store(first.ID())
+	require.Empty(t, drainFirst())
+	require.True(t, first.Self().Draining)
 }

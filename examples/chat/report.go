@@ -50,6 +50,12 @@ func createReport(ctx context.Context, args []string, out io.Writer) int {
 	return cli.ExitDone
 }
 
+// A request can hold these times and those between. The zero time would count as missing.
+var (
+	earliestTime = time.Time{}.Add(time.Millisecond)
+	latestTime   = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+)
+
 // timeFlag parses a time, or a day, which stands for the given time after its start.
 func timeFlag(t *time.Time, intoDay time.Duration) func(string) error {
 	return func(text string) error {
@@ -57,6 +63,12 @@ func timeFlag(t *time.Time, intoDay time.Duration) func(string) error {
 			*t = day.Add(intoDay)
 		} else if *t, err = time.Parse(time.RFC3339, text); err != nil {
 			return errors.New("write it as 2027-01-31 or 2027-01-31T09:00:00+01:00")
+		}
+
+		if t.Before(earliestTime) {
+			*t = earliestTime
+		} else if t.After(latestTime) {
+			*t = latestTime
 		}
 		return nil
 	}
@@ -76,6 +88,10 @@ func getReport(ctx context.Context, args []string, out io.Writer) int {
 	rest, code, ok := program.Parse(flags, args, "NAME")
 	if !ok {
 		return code
+	}
+	if rest[0] == "" { // as in a script whose "report create" has failed
+		program.Complain(errors.New("the name is empty: give the one that `chat report create` printed"))
+		return cli.ExitUsage
 	}
 
 	for reported := ""; ; time.Sleep(time.Second / 2) {
@@ -102,8 +118,8 @@ func getReport(ctx context.Context, args []string, out io.Writer) int {
 // report in memory, and apply -timeout to the transfer.
 func requestReport(ctx context.Context, c *cli.Target, name string) (*http.Response, error) {
 	return cli.Call(ctx, c, func(client *console.Client, limited context.Context) (*http.Response, error) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer context.AfterFunc(limited, cancel)()
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer context.AfterFunc(limited, func() { cancel(limited.Err()) })()
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, client.URL+"reports/"+url.PathEscape(name), nil)
 		if err != nil {
 			return nil, errors.New("the URL is not valid") // It may hold a password.

@@ -1,6 +1,7 @@
 package main_test
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -38,6 +39,18 @@ func TestReportCommands(t *testing.T) {
 	require.NoError(t, err)
 	require.Regexp(t, "^seq,time,.*\r\n.*,\"ann\",\"the share price\x1b\",.*\r\n$", string(text))
 
+	// These are the usual ways to ask for everything.
+	name = report(0, "create", "-from", "0001-01-01", "-to", "9999-12-31")
+	report(0, "get", name, "-o", file)
+	require.Contains(t, string(read(t, file)), "lunch")
+
+	// This server accepts connections and never responds, like one that is frozen.
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer silent.Close()
+	require.Contains(t, report(3, "get", name, "-url", silent.Addr().String(), "-timeout", "10ms"), "raise -timeout")
+
+	require.Contains(t, report(2, "get", ""), "the name is empty")
 	require.Contains(t, report(2, "create", "-from", first), "give -from and -to")
 	require.Contains(t, report(2, "create", "-from", "yesterday", "-to", last), "write it as")
 	require.Contains(t, report(1, "create", "-from", first, "-to", "2001-01-01T00:00:00+01:00"), "the period is")

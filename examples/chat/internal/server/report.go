@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/text/cases"
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/nines-go/nines/examples/chat/internal/api"
@@ -60,8 +61,11 @@ func (r Report) selects(m store.Message) bool {
 	return slices.ContainsFunc(r.Words, func(word string) bool { return strings.Contains(text, word) })
 }
 
-// foldText returns the form in which words are compared. Upper case has only one form of sigma.
-func foldText(text string) string { return norm.NFC.String(strings.ToUpper(strings.ToLower(text))) }
+// foldText returns the form in which words are compared. Folding equates ß with ss, but would keep
+// the Turkish forms of the letter i apart.
+func foldText(text string) string {
+	return norm.NFC.String(cases.Fold().String(strings.ToUpper(strings.ToLower(text))))
+}
 
 // writeReport stores the report as a whole, or not at all. Each attempt starts from the beginning.
 func (s *Server) writeReport(ctx context.Context, job *jobs.Job[Report]) error {

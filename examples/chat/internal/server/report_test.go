@@ -73,7 +73,7 @@ func TestReport(t *testing.T) {
 	// The last messages fill two batches, and have the same time.
 	db := openDatabase(t, cfg)
 	_, err := db.Exec(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<2000),
-		m(name, text, at) AS (VALUES ('ann', 'early', 9), ('ann', '=Café', 10), ('ben', 'ΟΔΟΣ 100%', 11),
+		m(name, text, at) AS (VALUES ('ann', 'early', 9), ('ann', 'Straße', 5), ('ann', 'İzmir', 6), ('ann', '=Café', 10), ('ben', 'ΟΔΟΣ 100%', 11),
 			('ann', 'a "b",' || char(10) || 'c', 19) UNION ALL SELECT 'ann', i, 20 FROM n)
 		INSERT INTO chat_messages (id, room, user_name, client, number, text, file, created_at)
 		SELECT text, 'lobby', name, '', 0, text, '', at FROM m`)
@@ -92,6 +92,7 @@ func TestReport(t *testing.T) {
 		{from: 21, to: 30},
 		{from: 0, to: 30, users: []string{"Ben"}, want: []string{"ΟΔΟΣ 100%"}},
 		{from: 0, to: 30, words: []string{"AFE\u0301", "οδος", "2000"}, want: []string{"'=Café", "ΟΔΟΣ 100%", "2000"}},
+		{from: 0, to: 30, words: []string{"STRASSE", "izmir"}, want: []string{"Straße", "İzmir"}},
 		{from: 0, to: 30, users: []string{"ann"}, words: []string{"%", "earl"}, want: []string{"early"}},
 	} {
 		report := period(c.from, c.to)

@@ -93,7 +93,10 @@ func (f *fleet) client() *http.Client {
 func (f *fleet) start(i int) {
 	f.t.Helper()
 	config, err := json.Marshal(map[string]any{
-		"ServiceSettings": map[string]any{"ListenAddress": addrs[i] + ":8065", "TrustedProxies": []string{addrs[proxyHost], addrs[otherProxy]}},
+		"ServiceSettings": map[string]any{
+			"ListenAddress": addrs[i] + ":8065", "TrustedProxies": []string{addrs[proxyHost], addrs[otherProxy]},
+			"AdminToken": "the token of the fleet",
+		},
 		"ClusterSettings": map[string]any{
 			"Enable": true, "ClusterName": "deploy", "NodeName": fmt.Sprintf("node%d", i+1), "BindAddress": addrs[i], "AdvertiseAddress": addrs[i],
 			"EncryptionKeys": []string{clusterKey},

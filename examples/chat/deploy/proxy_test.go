@@ -5,10 +5,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,14 +46,15 @@ func nginxArgs(t testing.TB, file string) []string {
 	return []string{"-p", dir, "-e", "stderr", "-c", filepath.Join(dir, "nginx.conf")}
 }
 
-// haproxy runs the shipped file; only the place of its command socket differs.
-func haproxy(f *fleet, host int) {
+// haproxy runs the shipped file; only the place of its command socket differs. It returns that.
+func haproxy(f *fleet, host int) (commands string) {
 	dir := f.t.TempDir()
 	text, err := os.ReadFile("haproxy.cfg")
 	require.NoError(f.t, err)
 	file := filepath.Join(dir, "haproxy.cfg")
 	require.NoError(f.t, os.WriteFile(file, []byte(strings.Replace(string(text), "/run/haproxy/admin.sock", dir+"/s", 1)), 0o600))
 	f.proxy(host, "haproxy", "-f", file, "-db")
+	return dir + "/s"
 }
 
 // calls are the requests of 8 clients through the proxy, one after the other, each on a new
@@ -191,7 +195,7 @@ func (f *fleet) cutBack() { f.Plug(0) }
 // Behind haproxy a frozen or cut server is out of rotation after 2 s.
 func TestHaproxy(t *testing.T) {
 	f := startFleet(t)
-	haproxy(f, proxyHost)
+	commands := haproxy(f, proxyHost)
 	// When haproxy marks a server as down, it aborts the requests that are connecting to it, at
 	// most one per client. Unless the host is cut off, connecting takes that long only on a busy
 	// machine.
@@ -203,6 +207,40 @@ func TestHaproxy(t *testing.T) {
 	timing.Best(t, func(run *timing.Run) { killed(t, f, run, connecting) })
 	unreachable(t, f, "frozen", connecting, 2*time.Second, f.freeze, f.thaw)
 	unreachable(t, f, "cut", clients, 2*time.Second, f.cutOff, f.cutBack)
+	drained(t, f, commands)
+}
+
+// drained drains the first server. haproxy must give it the state NOLB and not DOWN, which would
+// abort its requests. The long test also checks its sockets; a busy machine can fail a probe.
+func drained(t *testing.T, f *fleet, commands string) {
+	t.Helper()
+	f.serves()
+	sockets := f.sockets(30, proxyHost)
+	timing.Eventually(t, func() bool {
+		return f.Command(0, chat, "drain", "-config", filepath.Join(f.dir, "node1.json"), "-grace", "0s").Run() == nil
+	})
+
+	timing.Eventually(t, func() bool {
+		conn, err := net.Dial("unix", commands)
+		if err != nil {
+			return false
+		}
+		defer conn.Close()
+		fmt.Fprintln(conn, "show stat")
+		rows, _ := io.ReadAll(conn)
+		return regexp.MustCompile(`(?m)^chat,node1,.*,NOLB,`).Match(rows)
+	})
+
+	if timing.Long() {
+		for _, s := range f.sockets(30, proxyHost) {
+			node, _ := s.at()
+			require.NotEqual(t, "node1", node)
+		}
+		for _, s := range sockets {
+			_, away := s.at()
+			require.Zero(t, away)
+		}
+	}
 }
 
 // Behind nginx a server that is cut off is out of rotation after the second in which it may be

@@ -96,7 +96,12 @@ func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 		if s.checkToken(r) != nil {
 			reason, _, _ = strings.Cut(reason, "\n")
 		}
-		api.Reply(w, http.StatusServiceUnavailable, map[string]string{"status": "UNHEALTHY", "reason": reason})
+
+		body := map[string]string{"status": "UNHEALTHY", "reason": reason}
+		if s.draining.Load() || s.node.Self().Draining { // deploy/haproxy.cfg then lets the requests finish.
+			body["state"] = "draining"
+		}
+		api.Reply(w, http.StatusServiceUnavailable, body)
 		return
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/jmoiron/sqlx"
@@ -54,8 +55,8 @@ func (t *labTB) TempDir() string {
 }
 
 func (t *labTB) end() {
-	for i := len(t.ends) - 1; i >= 0; i-- {
-		t.ends[i]()
+	for _, end := range slices.Backward(t.ends) {
+		end()
 	}
 	t.ends = nil
 }

@@ -104,11 +104,12 @@ func main() {
 	}
 	quick := flag.Bool("quick", false, "shorter measurements, all rows in about an hour and a half")
 	only := flag.String("only", "", "comma-separated products; empty is all")
-	groupHelp := "comma-separated groups; empty is all"
+	var groupHelp strings.Builder
+	groupHelp.WriteString("comma-separated groups; empty is all")
 	for _, name := range slices.Sorted(maps.Keys(groupsOf)) {
-		groupHelp += "\nof " + name + ": " + strings.Join(groupsOf[name], ", ")
+		groupHelp.WriteString("\nof " + name + ": " + strings.Join(groupsOf[name], ", "))
 	}
-	groups := flag.String("groups", "", groupHelp)
+	groups := flag.String("groups", "", groupHelp.String())
 	party := flag.String("party", "", "measure only this party of fanout, once: "+strings.Join(tuneParties, ", "))
 	nodes := flag.Int("nodes", 3, "with -party, the number of nodes")
 	loads := flag.String("loads", "full", "with -party, comma-separated loads: "+strings.Join(slices.Sorted(maps.Keys(clusterLoads)), ", "))

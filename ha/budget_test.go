@@ -81,7 +81,6 @@ func startGuest(t *testing.T, dsn string, runnerConfig *jobs.Config) *guest {
 
 func TestIdleNodesShareConnectionsAndPolls(t *testing.T) {
 	t.Parallel()
-	ctx := timing.Context(t)
 	_, dsn := lab.Database(t)
 	oldest, second, third := startGuest(t, dsn, nil), startGuest(t, dsn, nil), startGuest(t, dsn, nil)
 	timing.Eventually(t, func() bool {
@@ -96,6 +95,7 @@ func TestIdleNodesShareConnectionsAndPolls(t *testing.T) {
 		return outbox()+schedules()+others() == 0 && 2*far() <= near()
 	}, "the youngest node leaves the polls to the others, which mark them")
 
+	ctx := timing.Context(t)
 	sub := must(must(third.Hub(nil)).Subscribe(ctx, "news", nil))
 	oldest.hang.Store(true)
 	defer oldest.hang.Store(false)

@@ -35,9 +35,10 @@ func TestSessionTokensOverPlainHTTP(t *testing.T) {
 		browser := ann.at(s.url)
 		browser.http.Jar.SetCookies(api, cookies)
 		var list []message
-		browser.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages?before=1000", nil, &list)
+		browser.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages?after=1", nil, &list)
 		return len(list)
 	}
+	write("start") // found counts the messages after this one.
 	first, firstCookies := write("a")
 	res, _, err := ann.do("GET", "/api/v4/rooms/lobby/messages", nil)
 	require.NoError(t, err)

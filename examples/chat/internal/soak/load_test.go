@@ -126,9 +126,15 @@ func (u *user) postAndRead() {
 	}) {
 		return
 	}
+
+	// With "before", the server would notice a replica that lacks the message, and read the master.
+	page := fmt.Sprint("after=", sent.Seq-1)
+	if sent.Seq == 1 {
+		page = "before=2" // The server takes after=0 for no bound.
+	}
 	u.repeat(history.Op{Kind: history.Read, Number: u.posts}, func(op *history.Op) error {
 		var list []message
-		err := u.call(fmt.Sprintf("/api/v4/rooms/%s/messages?limit=1&before=%d", u.room, sent.Seq+1), nil, &list)
+		err := u.call(fmt.Sprintf("/api/v4/rooms/%s/messages?limit=1&%s", u.room, page), nil, &list)
 		op.Found = slices.Contains(list, sent)
 		return err
 	})

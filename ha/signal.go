@@ -53,7 +53,7 @@ func (a *App) deferSignal(ctx context.Context, fn func(context.Context) error) e
 	}
 	a.flushLogs()
 
-	// Whoever has seen the signal already, the program or Serve, would take it for a second one.
+	// If the program or Serve has received the signal too, a repeat would count as a second signal.
 	if a.sawSignal(ctx) {
 		return err
 	}

@@ -3,6 +3,7 @@ package ha_test
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -79,13 +80,20 @@ func startGuest(t *testing.T, dsn string, runnerConfig *jobs.Config) *guest {
 	return g
 }
 
+// A node keeps a spare connection until none of its heartbeats has been slow for some seconds. The
+// parallel tests can keep this process too busy for that, so this one runs alone.
 func TestIdleNodesShareConnectionsAndPolls(t *testing.T) {
-	t.Parallel()
 	_, dsn := lab.Database(t)
 	oldest, second, third := startGuest(t, dsn, nil), startGuest(t, dsn, nil), startGuest(t, dsn, nil)
-	timing.Eventually(t, func() bool {
-		return oldest.pool.Stats().InUse == 3 && second.pool.Stats().InUse == 3 && third.pool.Stats().InUse == 2
-	}, "each node keeps a connection for heartbeats and one for listening, and two keep one for the lock")
+	timing.EventuallySucceeds(t, func() error {
+		// Each keeps a connection for heartbeats and one for listening, and two keep one for the lock.
+		want := [3]int{3, 3, 2}
+		kept := [3]int{oldest.pool.Stats().InUse, second.pool.Stats().InUse, third.pool.Stats().InUse}
+		if kept != want {
+			return fmt.Errorf("the nodes keep %v connections instead of %v", kept, want)
+		}
+		return nil
+	})
 
 	const outboxPoll, leasePoll, schedulePoll = "MAX(id),0) FROM nines_outbox", "SELECT term, holder", "min(next_us)"
 	timing.Eventually(t, func() bool {

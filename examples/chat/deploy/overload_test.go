@@ -1,6 +1,7 @@
 package deploy_test
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -19,7 +20,9 @@ func TestHaproxyDoesNotMultiplyAnOverload(t *testing.T) {
 		if r.URL.Path == "/api/v4/rooms" {
 			attempts.Add(1)
 			w.WriteHeader(http.StatusServiceUnavailable)
+			return
 		}
+		fmt.Fprint(w, `{"status":"OK"}`) // The proxy's check reads this.
 	}))
 	defer full.Close()
 	proxy := localHaproxy(t, upstreamAddr.ReplaceAllString(read(t, "haproxy.cfg"), full.Listener.Addr().String()))

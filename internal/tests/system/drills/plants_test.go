@@ -20,7 +20,7 @@ const (
 	inEnqueue = "func (r *Runner) Enqueue(ctx context.Context, args Args, opts *EnqueueOptions) (id int64, err error) {"
 	inAllow   = "func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {"
 	inUsable  = "return authoritative && inv.view.usable.Load()"
-	inServe   = "return a.Run(ctx, nines.Config{Servers: slices.DeleteFunc(slices.Clone(servers), isNilServer)})"
+	inServe   = "return a.Run(ctx, a.endpoints(servers))"
 )
 
 // calmCell is the cheapest cell, for the faults that need no event.
@@ -255,7 +255,7 @@ var plants = []plant{
 	{
 		name: "stop-fails", cell: calmCell, violation: `^back: B4 .* exited`,
 		file: "ha/serve.go", anchor: inServe,
-		code: `a.Run(ctx, nines.Config{Servers: slices.DeleteFunc(slices.Clone(servers), isNilServer)}); REACHED; return ctx.Err()`,
+		code: `a.Run(ctx, a.endpoints(servers)); REACHED; return ctx.Err()`,
 	},
 	{
 		name: "node-without-pool-leads", cell: "pgx/refused-pool", violation: `^back: B5 .* calls of leader failed .* to a peer`,

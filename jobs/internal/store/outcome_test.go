@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/assert"
 
@@ -48,7 +47,7 @@ func TestEndedSessionIsAnUnknownOutcome(t *testing.T) {
 		{dialect.Postgres, &pq.Error{Code: "08006", Routine: "exec_stmt_raise"}, false},
 		{dialect.Postgres, safeToRetry("conn busy"), false},
 		{dialect.Postgres, safeToRetry("conn closed"), false},
-		{dialect.Postgres, pgconn.ErrConnClosed, true},
+		{dialect.Postgres, errors.New("conn closed"), true}, // imitates pgconn.ErrConnClosed
 	} {
 		err := (&Store{database: &database{d: c.d}}).markUnknownOutcome(t.Context(), c.err, false)
 		assert.ErrorIs(t, err, c.err)

@@ -69,11 +69,7 @@ func dumpStream(t *testing.T, s *server.Server) streamDump {
 
 // load creates the stream as if it had just been written to this process of the server.
 func (d streamDump) load(t *testing.T, s *server.Server) {
-	for key, value := range d.Config.Metadata {
-		if value == d.ServerID {
-			d.Config.Metadata[key] = s.ID()
-		}
-	}
+	replaceServerID(d.Config.Metadata, d.ServerID, s.ID())
 
 	js, err := jetstream.New(dial(t, s))
 	require.NoError(t, err)

@@ -117,9 +117,11 @@ func TestStreamOfThePreviousRelease(t *testing.T) {
 	h := writeStream(t, program, natsServer)
 
 	// Only the files of the stream survive.
+	writtenTo := natsServer.ID()
 	natsServer.Shutdown()
 	natsServer.WaitForShutdown()
 	natsServer = serve(t, dir)
+	hideRestart(t, natsServer, writtenTo)
 	current, ann, ben := continueStream(t, natsServer, h)
 
 	// Old hubs keep running during an upgrade, so both versions append at once.
@@ -136,6 +138,28 @@ func TestStreamOfThePreviousRelease(t *testing.T) {
 	require.Equal(t, "last", all[total-1].ID)
 	require.Equal(t, all, onOld.Wait(t, total))
 	require.Empty(t, slices.Concat(ann.Gaps(), ben.Gaps(), onOld.Gaps()))
+}
+
+// hideRestart puts the server's ID in place of an earlier one. A hub would otherwise report a gap,
+// because the only server of a stream may lose messages in a restart.
+func hideRestart(t *testing.T, s *server.Server, earlierID string) {
+	js, err := jetstream.New(dial(t, s))
+	require.NoError(t, err)
+	stream, err := js.Stream(t.Context(), "NINES")
+	require.NoError(t, err)
+
+	config := stream.CachedInfo().Config
+	replaceServerID(config.Metadata, earlierID, s.ID())
+	_, err = js.UpdateStream(t.Context(), config)
+	require.NoError(t, err)
+}
+
+func replaceServerID(metadata map[string]string, from, to string) {
+	for key, value := range metadata {
+		if value == from {
+			metadata[key] = to
+		}
+	}
 }
 
 func serve(t *testing.T, dir string) *server.Server {

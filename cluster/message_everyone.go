@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // requestAll implements serving.Arbiter.RequestAll.
@@ -24,8 +26,8 @@ func (n *Node) requestAll(ctx context.Context, topic string, payload []byte) err
 	}
 }
 
-// errMemberFailed is the result of requestMember for a member that is declared failed.
-var errMemberFailed = errors.New("the member has failed")
+// errMemberAbsent is the result of requestMember for a member that has failed, died or left.
+var errMemberAbsent = errors.New("the member is absent")
 
 // requestMembers calls requestMember for the members that are not in done, and adds those for which
 // it succeeds.
@@ -52,7 +54,7 @@ func (n *Node) requestMembers(ctx context.Context, topic string, payload []byte,
 		wg.Go(func() {
 			if err := n.requestMember(ctx, m.ID, topic, payload); err == nil {
 				done.Store(m.ID, true)
-			} else if err != errMemberFailed {
+			} else if err != errMemberAbsent {
 				mu.Lock()
 				failed[m.ID] = err
 				mu.Unlock()
@@ -73,8 +75,37 @@ func (n *Node) requestMembers(ctx context.Context, topic string, payload []byte,
 }
 
 // requestMember sends a request to one member and waits until it is handled. It also returns
-// nil if the member has gone or has no handler.
+// nil if the member has no handler.
 func (n *Node) requestMember(ctx context.Context, id, topic string, payload []byte) error {
+	changed := make(chan struct{}, 1)
+	defer n.Notify(changed)()
+
+	for {
+		err := n.requestUnlessFailed(ctx, id, topic, payload)
+		if !errors.Is(err, ErrNoMember) {
+			return err
+		}
+
+		// A member's death fails the request before it renews the verdict that AwaitExclusive
+		// reads. Both happen under the roster's lock, for which this call waits.
+		if !membership.Present(n.roster.state(id)) {
+			return errMemberAbsent
+		}
+
+		// The member took this node for dead and ended their session, which lost the request. It
+		// signals a change when it sends its Info on the next link, or when it fails.
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-n.run.ended:
+			return ErrClosed
+		}
+	}
+}
+
+// requestUnlessFailed makes one attempt of requestMember.
+func (n *Node) requestUnlessFailed(ctx context.Context, id, topic string, payload []byte) error {
 	// The request must not wait for a member that is declared failed, so it watches the view. The
 	// first signal covers a failure before the call of Notify.
 	changed := make(chan struct{}, 1)
@@ -95,16 +126,16 @@ func (n *Node) requestMember(ctx context.Context, id, topic string, payload []by
 		select {
 		case err := <-done:
 			switch {
-			case err == nil, errors.Is(err, ErrNoMember), errors.Is(err, ErrNoHandler):
+			case err == nil, errors.Is(err, ErrNoHandler):
 				return nil
 			case n.Fate(id) == FateFailed:
-				return errMemberFailed // it empties its cache when it returns
+				return errMemberAbsent // it empties its cache when it returns
 			}
 			return err
 		case <-changed:
 			if n.Fate(id) == FateFailed {
 				cancel(nil) // a request that was queued is still delivered
-				return errMemberFailed
+				return errMemberAbsent
 			}
 		}
 	}

@@ -8,4 +8,4 @@ func (n *Node) RequestMember(ctx context.Context, id string) error {
 }
 
 // ErrMemberFailed says that a member was skipped because it has failed.
-var ErrMemberFailed = errMemberFailed
+var ErrMemberFailed = errMemberAbsent

@@ -10,9 +10,10 @@ import "github.com/nines-go/nines/internal/part/serving"
 func (n *Node) Serving() bool { return !n.arbiter.verdict.Load().Yielding }
 
 // Authoritative is stricter than Serving: it is also false while nodes that this one cannot reach
-// may be serving in its place, which it takes a few seconds to rule out. Use it for state of your
-// own that only one side of a network partition should act on. It is not a lock: when the verdict
-// passes to the other side, it can be true on both for a moment. It does not block.
+// may be serving in its place, which it takes a few seconds to rule out, and once this node has
+// left. Use it for state of your own that only one side of a network partition should act on. It is
+// not a lock: when the verdict passes to the other side, it can be true on both for a moment. It
+// does not block.
 func (n *Node) Authoritative() bool {
 	_, ok := n.arbiter.Authority()
 	return ok

@@ -29,21 +29,30 @@ func (slowChecks) Health() serving.Health {
 // A firewall makes a member look dead while it still uses its cache. The member's end fails the
 // request that was waiting for it, which must not count as an acknowledgement.
 func TestInvalidateWaitsForAMemberThatOnlyLooksDead(t *testing.T) {
-	simulated(t, 3, func(t *testing.T, net *clustertest.Network, db *truth, nodes []*server) {
-		cut := nodes[2]
-		require.Zero(t, get(t, cut, "k"))
-		nodes[0].Node.Internal().AddChecks(slowChecks{})
+	for _, state := range []string{cluster.FateAlive, cluster.FateDraining} {
+		t.Run(state, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, net *clustertest.Network, db *truth, nodes []*server) {
+				cut := nodes[2]
+				if state == cluster.FateDraining {
+					require.NoError(t, cut.Drain(timing.Context(t)))
+				}
+				require.Zero(t, get(t, cut, "k"))
+				nodes[0].Node.Internal().AddChecks(slowChecks{})
 
-		net.Pause("n2") // It notices the separation a little later than the others.
-		time.AfterFunc(500*time.Millisecond, func() { net.Resume("n2") })
-		net.DropUDP("n2")
-		net.Refuse("n2")
-		net.Reset("n2")
+				net.Pause("n2") // It notices the separation a little later than the others.
+				time.AfterFunc(500*time.Millisecond, func() { net.Resume("n2") })
+				net.DropUDP("n2")
+				net.Refuse("n2")
+				net.Reset("n2")
 
-		db.set("k", 1)
-		require.NoError(t, nodes[0].Invalidate(timing.Context(t), "k"))
-		require.Equal(t, 1, get(t, cut, "k"))
-	})
+				db.set("k", 1)
+				began := time.Now()
+				require.NoError(t, nodes[0].Invalidate(timing.Context(t), "k"))
+				require.Equal(t, 1, get(t, cut, "k"))
+				require.Less(t, time.Since(began), 3*time.Second)
+			})
+		})
+	}
 }
 
 // A member that took this node for dead ends their session when they meet again. That fails the

@@ -98,7 +98,11 @@ func (t *Table) LinkUp(id string, now time.Time) {
 	e.LinkChanged = now
 	e.Seen = now
 	e.active = now
+
+	// After a gap this long, the process may skip this node until its own end of the link is up.
+	wasMissing := e.Down() || e.Returning || e.State == Suspect || e.unresponsive >= t.cfg.Query
 	e.restore()
+	e.Returning = wasMissing
 }
 
 // LinkDown records that the link to a process has ended or stalled.

@@ -176,15 +176,20 @@ func (w *world) finish(n *node, o outcome) {
 		j.giveBack()
 	}
 
-	// The node knows only the order key of its claim. This event imitates the sweep for the new one.
+	w.sweepNewKey(j)
+	n.outcomes <- o
+	w.await(n)
+}
+
+// sweepNewKey imitates the sweep for an order key that j has got during the attempt that ends. Its
+// node knows only the key of its claim.
+func (w *world) sweepNewKey(j *job) {
 	if j.rekeyed {
 		j.rekeyed = false
 		_, err := w.db.ExecContext(w.ctx, fmt.Sprint(`INSERT INTO nines_job_events (topic, job_id, order_key)
 			SELECT 1, 0, order_key FROM nines_jobs WHERE id=`, j.id))
 		must(err)
 	}
-	n.outcomes <- o
-	w.await(n)
 }
 
 // giveBack ends an attempt that does not count.
@@ -219,6 +224,7 @@ func (w *world) deploy(n *node) {
 	}
 	n.stop()
 	<-n.returned
+	w.sweepNewKey(j)
 	w.nodes[n.index] = w.newNode(n.index)
 	w.compare(w.observe())
 }

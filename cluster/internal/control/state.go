@@ -10,7 +10,7 @@ const (
 
 	// These processes are in the view.
 	linked    // its link works
-	stalled   // its link is down, or does not respond, or has not done so since it came back
+	stalled   // its link is down, does not respond or has only just come back
 	separated // it has no link, but its reports arrive in another way
 
 	// These processes are outside the view, and have been members or have sent reports.

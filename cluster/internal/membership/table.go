@@ -100,7 +100,8 @@ func (t *Table) LinkUp(id string, now time.Time) {
 	e.active = now
 
 	// After a gap this long, the process may skip this node until its own end of the link is up.
-	wasMissing := e.Down() || e.Returning || e.State == Suspect || e.unresponsive >= t.cfg.Query
+	wasStalled := e.InView && (e.Returning || e.State == Suspect || e.unresponsive >= t.cfg.Query)
+	wasMissing := wasStalled || e.Down()
 	e.restore()
 	e.Returning = wasMissing
 }

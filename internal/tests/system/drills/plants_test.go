@@ -151,7 +151,8 @@ var plants = []plant{
 		code: `if c.loads[key] == nil { REACHED; c.loads[key] = f }; ANCHOR`,
 	},
 	{
-		name: "invalidation-is-not-awaited", cell: calmCell, violation: `^safe: S6 .* returned an invalidated entry`,
+		// A direct link delivers the message before nearly every lookup.
+		name: "invalidation-is-not-awaited", cell: "table-mysql/kill", violation: `^safe: S6 .* returned an invalidated entry`,
 		file: "cluster/message_everyone.go", anchor: "_, err := n.Request(requestCtx, id, topic, payload)",
 		code: `REACHED; err := n.Post(requestCtx, id, topic, payload)`,
 	},

@@ -70,6 +70,7 @@ type program struct {
 	outbox          *outbox.Outbox
 	runner          *jobs.Runner
 	slowJobs        atomic.Int64 // that run on this node
+	purchases       atomic.Int64 // that this node has begun
 	logs            *console.Logs
 	token           string // of the console
 

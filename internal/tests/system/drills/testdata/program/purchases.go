@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"math/rand/v2"
 	"strconv"
 
 	"github.com/nines-go/nines/jobs"
@@ -15,9 +14,9 @@ const undone = "undone"
 
 var errUndone = errors.New("the program has rolled back")
 
-// purchase commits a row, a job and a message together. At times, it first rolls back the same.
+// purchase commits a row, a job and a message together. Every other call first rolls back the same.
 func (p *program) purchase(ctx context.Context, r *record) error {
-	if rand.N(2) == 0 {
+	if p.purchases.Add(1)%2 == 1 {
 		err := p.runTx(ctx, r, func(tx *sql.Tx) error {
 			if err := p.writePurchase(ctx, tx, undone); err != nil {
 				return err

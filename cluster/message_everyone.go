@@ -92,8 +92,8 @@ func (n *Node) requestMember(ctx context.Context, id, topic string, payload []by
 			return errMemberAbsent
 		}
 
-		// The member took this node for dead and ended their session, which lost the request. It
-		// signals a change when it sends its Info on the next link, or when it fails.
+		// The session has ended, usually because the member took this node for dead, and has lost
+		// the request. A change follows when the member sends its Info on the next link, or fails.
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -174,7 +174,7 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 	defer cancel()
 
 	began := time.Now()
-	conn, err := c.dial(ctx)
+	conn, dialedAt, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 		login = max(login, time.Duration(f.took.Load())) // Another caller may have begun it.
 	}
 
-	shared, err := c.adaptToPooler(ctx, conn, began)
+	shared, err := c.adaptToPooler(ctx, conn, dialedAt)
 	if err != nil {
 		return nil, err
 	}
@@ -239,32 +239,33 @@ func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
 	return ctx.Err()
 }
 
-// dial opens the driver's connection. It wraps that in a Conn, unless the driver honors contexts
-// and the pool has no InFlight.
-func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
+// dial opens the driver's connection, and returns when its login began. It wraps the connection in a
+// Conn, unless the driver honors contexts and the pool has no InFlight.
+func (c *Connector) dial(ctx context.Context) (_ driver.Conn, began time.Time, _ error) {
 	if !c.Blocks {
-		conn, err := c.Base.Connect(ctx)
+		conn, began, err := logIn(ctx, c.Base)
 		if err != nil || c.InFlight == nil {
-			return conn, err
+			return conn, began, err
 		}
-		return &Conn{base: conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
+		return &Conn{base: conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, began, nil
 	}
 
 	if c.Abandoned() >= c.MaxAbandoned {
-		return nil, ErrHung
+		return nil, time.Time{}, ErrHung
 	}
 
 	// If ctx ends first, the goroutine closes the connection once the dial returns.
 	type result struct {
-		conn driver.Conn
-		err  error
+		conn  driver.Conn
+		began time.Time
+		err   error
 	}
 	abandoned := c.abandoned.Load()
 	done := make(chan result)
 	left := make(chan struct{})
 
 	c.blocked.Go(func() {
-		conn, err := c.Base.Connect(ctx)
+		conn, began, err := logIn(ctx, c.Base)
 		defer func() {
 			select {
 			case <-left:
@@ -274,7 +275,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		}()
 
 		select {
-		case done <- result{conn, err}:
+		case done <- result{conn, began, err}:
 		case <-left:
 			if err == nil {
 				conn.Close()
@@ -285,13 +286,13 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 	select {
 	case r := <-done:
 		if r.err != nil {
-			return nil, r.err
+			return nil, time.Time{}, r.err
 		}
-		return &Conn{base: r.conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
+		return &Conn{base: r.conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, r.began, nil
 	case <-ctx.Done():
 		abandoned.Add(1)
 		close(left)
-		return nil, ctx.Err()
+		return nil, time.Time{}, ctx.Err()
 	}
 }
 

@@ -25,7 +25,7 @@ const (
 // It starts no login that base would not get anyway. A login that succeeds in time ends the late ones,
 // so the server keeps no more sessions than the pool allows. Closing it ends them too, and closes base.
 func FinishLogins(base driver.Connector) driver.Connector {
-	c := &finisher{Connector: base, late: make(chan struct{}, maxLateLogins), spares: make(chan driver.Conn)}
+	c := &finisher{Connector: base, late: make(chan struct{}, maxLateLogins), spares: make(chan *login)}
 	c.open, c.stop = context.WithCancel(context.Background())
 	c.current, c.outdate = context.WithCancel(c.open)
 	return c
@@ -35,9 +35,9 @@ type finisher struct {
 	driver.Connector
 	open   context.Context // ends with Close
 	stop   context.CancelFunc
-	late   chan struct{}    // a semaphore for the late logins and their waiting connections
-	spares chan driver.Conn // unbuffered
-	took   atomic.Int64     // the duration of the last successful login
+	late   chan struct{} // a semaphore for the late logins and their waiting connections
+	spares chan *login   // unbuffered
+	took   atomic.Int64  // the duration of the last successful login
 
 	mu      sync.Mutex
 	current context.Context // ends with Close or renew
@@ -47,18 +47,36 @@ type finisher struct {
 // A login is one call of the driver's Connect.
 type login struct {
 	wanted context.Context // finisher.current at its start
+	began  time.Time
 	cancel context.CancelFunc
 	done   chan struct{}
 	conn   driver.Conn // valid once done is closed, like err
 	err    error
 }
 
-func (c *finisher) Connect(ctx context.Context) (driver.Conn, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, err
+// logIn is base.Connect, but also returns when the login began. With FinishLogins, that can be
+// before the call. A session that is older than its login shows a pooler; see pooler.RouteOf.
+func logIn(ctx context.Context, base driver.Connector) (conn driver.Conn, began time.Time, err error) {
+	if f, ok := base.(*finisher); ok {
+		return f.connect(ctx)
 	}
-	if conn := c.waitingSpare(ctx); conn != nil {
-		return conn, nil
+
+	began = time.Now()
+	conn, err = base.Connect(ctx)
+	return conn, began, err
+}
+
+func (c *finisher) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, _, err := c.connect(ctx)
+	return conn, err
+}
+
+func (c *finisher) connect(ctx context.Context) (_ driver.Conn, began time.Time, _ error) {
+	if err := ctx.Err(); err != nil {
+		return nil, time.Time{}, err
+	}
+	if spare := c.waitingSpare(ctx); spare != nil {
+		return spare.conn, spare.began, nil
 	}
 
 	// The call does not rely on a late login, which may be waiting for a host that is lost.
@@ -68,10 +86,10 @@ func (c *finisher) Connect(ctx context.Context) (driver.Conn, error) {
 		if own.err == nil {
 			c.renew() // This connection may have the place in the pool that a late login has left.
 		}
-		return own.conn, own.err
-	case conn := <-c.spares:
+		return own.conn, own.began, own.err
+	case spare := <-c.spares:
 		go own.discard() // It ends when the driver returns.
-		return conn, nil
+		return spare.conn, spare.began, nil
 	case <-ctx.Done():
 	}
 
@@ -79,18 +97,18 @@ func (c *finisher) Connect(ctx context.Context) (driver.Conn, error) {
 	if !c.keep(own) {
 		own.discard()
 	}
-	return nil, ctx.Err()
+	return nil, time.Time{}, ctx.Err()
 }
 
-// waitingSpare returns the connection of a late login, if one is waiting and still works.
-func (c *finisher) waitingSpare(ctx context.Context) driver.Conn {
+// waitingSpare returns a late login whose connection is waiting and still works, or nil.
+func (c *finisher) waitingSpare(ctx context.Context) *login {
 	for ctx.Err() == nil {
 		select {
-		case conn := <-c.spares:
-			if pinger, ok := conn.(driver.Pinger); !ok || pinger.Ping(ctx) == nil {
-				return conn
+		case spare := <-c.spares:
+			if pinger, ok := spare.conn.(driver.Pinger); !ok || pinger.Ping(ctx) == nil {
+				return spare
 			}
-			_ = conn.Close()
+			_ = spare.conn.Close()
 		default:
 			return nil
 		}
@@ -102,7 +120,7 @@ func (c *finisher) waitingSpare(ctx context.Context) driver.Conn {
 func (c *finisher) start(ctx context.Context) *login {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	c.mu.Lock()
-	l := &login{wanted: c.current, cancel: cancel, done: make(chan struct{})}
+	l := &login{wanted: c.current, began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	c.mu.Unlock()
 
 	go func() { // It ends when the driver returns.
@@ -110,9 +128,8 @@ func (c *finisher) start(ctx context.Context) *login {
 		defer cancel()
 		defer context.AfterFunc(c.open, cancel)()
 
-		began := time.Now()
 		if l.conn, l.err = c.Connector.Connect(ctx); l.err == nil {
-			c.took.Store(int64(time.Since(began)))
+			c.took.Store(int64(time.Since(l.began)))
 		}
 	}()
 	return l
@@ -136,7 +153,7 @@ func (c *finisher) keep(l *login) bool {
 
 		if l.wanted.Err() == nil {
 			select {
-			case c.spares <- l.conn:
+			case c.spares <- l:
 				return
 			case <-time.After(spareTime):
 			case <-l.wanted.Done():

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"math"
-	"time"
 
 	"github.com/nines-go/nines/internal/db/dialect"
 	"github.com/nines-go/nines/internal/db/pooler"
@@ -31,13 +30,12 @@ func LibPQ(base driver.Connector, dsn string, detector *pooler.Detector) driver.
 type plainConnector struct{ *Connector }
 
 func (c plainConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	began := time.Now()
-	conn, err := c.dial(ctx)
+	conn, dialedAt, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if _, err := c.adaptToPooler(ctx, conn, began); err != nil {
+	if _, err := c.adaptToPooler(ctx, conn, dialedAt); err != nil {
 		return nil, err
 	}
 

@@ -105,6 +105,39 @@ func TestKeptStatementEndsWithItsContext(t *testing.T) {
 	})
 }
 
+// The session of a login that has outlasted its caller is older than the call that gets it. Behind
+// a pooler, a session is older than its login too.
+func TestLateLoginIsNotTakenForAPooler(t *testing.T) {
+	t.Parallel()
+	dsn := lab.Postgres(t, 0).DSN(0) + " connect_timeout=60 options='-c post_auth_delay=1'"
+	for name, open := range pools {
+		for login, pause := range map[string]time.Duration{"running": 0, "finished": time.Second} {
+			t.Run(name+", "+login, func(t *testing.T) {
+				t.Parallel()
+				db := open(t, "postgres", dsn)
+
+				// Each session keeps its connection, so one of the calls needs a login.
+				timing.Eventually(t, func() bool {
+					ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+					defer cancel()
+					conn, err := db.Conn(ctx)
+					if err != nil {
+						return true
+					}
+					t.Cleanup(func() { conn.Close() })
+					return conn.PingContext(ctx) != nil // Only now does a router take a connection.
+				})
+				time.Sleep(pause)
+
+				s := newSession(t, db)
+				s.kept(`SELECT 0+$1`, 1)
+				s.kept(`SELECT 0+$1`, 1)
+				require.Equal(t, "2", s.runs(`SELECT 0+$1`))
+			})
+		}
+	}
+}
+
 // The options hide a session pooler from the Detector. It could change its mode at any time.
 func TestNothingIsKeptBehindAPooler(t *testing.T) {
 	t.Parallel()

@@ -198,6 +198,35 @@ func TestCallWaitsForTheProgramsPoolIfTheServerIsFull(t *testing.T) {
 	})
 }
 
+// database/sql gives a free connection to a random waiter, so a call in that queue would compete with
+// the background work.
+func TestCallsLeaveAFullBackgroundPoolToItsOwnWork(t *testing.T) {
+	for fullFor, maxDelay := range map[time.Duration]time.Duration{
+		10 * time.Millisecond: 20 * time.Millisecond,
+		4 * time.Second:       100 * time.Millisecond,
+		30 * time.Second:      5 * time.Second, // A place that has had no connection for long takes a pause.
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			db, _ := newPair(t, 1)
+			background := connbudget.BackgroundOf(db).DB
+			background.SetMaxOpenConns(1)
+
+			holding(t, db.DB, func() {
+				called := make(chan error, 1)
+				holding(t, background, func() {
+					go func() { called <- programWrite(t.Context(), db) }()
+					time.Sleep(fullFor)
+				})
+				require.Zero(t, background.Stats().WaitCount)
+
+				began := time.Now()
+				require.NoError(t, <-called)
+				require.LessOrEqual(t, time.Since(began), maxDelay)
+			})
+		})
+	}
+}
+
 func TestPlacesReturnAfterFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, background := newPair(t, 1)

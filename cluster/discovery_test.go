@@ -1,9 +1,11 @@
 package cluster_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"testing"
 	"time"
@@ -14,6 +16,8 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/part/serving"
+	"github.com/nines-go/nines/internal/sched/backoff"
+	"github.com/nines-go/nines/internal/sched/wake"
 	"github.com/nines-go/nines/internal/testrig/lab"
 	"github.com/nines-go/nines/internal/testrig/timing"
 )
@@ -224,6 +228,43 @@ func TestDiscoveryReadErrorSurvivesRenewal(t *testing.T) {
 		for end := time.Now().Add(150 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 			require.NotNil(t, reason(n, cluster.CodeDiscovery))
 		}
+	})
+}
+
+// slowReads is a Discovery whose reads take a second.
+type slowReads struct {
+	*memoryDiscovery
+	reading chan struct{} // receives a value when a read begins, if the test waits for that
+}
+
+func (d slowReads) Seeds(ctx context.Context, name string) ([]cluster.Entry, error) {
+	wake.Send(d.reading)
+	if err := backoff.Sleep(ctx, time.Second); err != nil {
+		return nil, err
+	}
+	return d.memoryDiscovery.Seeds(ctx, name)
+}
+
+// Deregister is slow too, so that the node still runs when its read returns.
+func (d slowReads) Deregister(ctx context.Context, id string) error {
+	time.Sleep(10 * time.Millisecond)
+	return d.memoryDiscovery.Deregister(ctx, id)
+}
+
+func TestStopDuringAReadIsNoFailureOfDiscovery(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		d := slowReads{newMemoryDiscovery(), make(chan struct{})}
+		var log bytes.Buffer
+		n := start(t, d, func(c *cluster.Config) {
+			named(net, "n")(c)
+			c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		})
+		require.NoError(t, n.WaitReady(timing.Context(t)))
+
+		<-d.reading
+		require.NoError(t, n.Shutdown(timing.Context(t)))
+		<-n.done
+		require.NotContains(t, log.String(), "discovery fails")
 	})
 }
 
